@@ -61,14 +61,14 @@ and the lines that would keep it allowed.`,
 			if at != "" && (q.Wide || len(files) > 0) {
 				return usagef("--at needs a server and cannot be combined with --wide or --file")
 			}
-			if q.At, err = endOf(at); err != nil {
+			if q.At, err = parseAtFlag(at); err != nil {
 				return err
 			}
 			if len(files) > 0 {
-				return a.accessByFiles(files, q)
+				return a.evaluateAccessFromFiles(files, q)
 			}
 			var out events.Access
-			if _, err := a.askFor(cmd.Context(), a.patience(), events.VerbAccess, q, &out); err != nil {
+			if _, err := a.sendRequestWithTimeout(cmd.Context(), a.longRequestTimeout(), events.VerbAccess, q, &out); err != nil {
 				return err
 			}
 			return a.printAccess(out, q)
@@ -80,19 +80,20 @@ and the lines that would keep it allowed.`,
 	return c
 }
 
-// accessByFiles answers as a server would that has these definitions and an owner.
-func (a *app) accessByFiles(names []string, q events.AskAccess) error {
-	files, problems, err := a.definitionFiles(names)
+// evaluateAccessFromFiles answers an access query offline, as a server with these
+// definitions and an owner would.
+func (a *app) evaluateAccessFromFiles(names []string, q events.AskAccess) error {
+	files, problems, err := a.readDefinitionFiles(names)
 	if err != nil {
 		return err
 	}
 	set, more := parse.Files(files)
 	if bad := slices.DeleteFunc(append(problems, more...), func(p workflows.Problem) bool { return p.Warning }); len(bad) > 0 {
-		return &failure{exit: exitUsage, code: events.CodeInvalid, message: clean(bad[0].Error()), hint: "penstock check shows all problems"}
+		return &failure{exitCode: exitUsage, code: events.CodeInvalid, message: stripControlChars(bad[0].Error()), hint: "penstock check shows all problems"}
 	}
 	c := set.Catalog()
 	if known, hint := c.Knows(q.Who); q.Who != "" && !known && !workflows.IsSource(q.Who) {
-		return &failure{exit: exitNotFound, code: events.CodeNotFound, message: "no roles name " + clean(q.Who), hint: hint}
+		return &failure{exitCode: exitNotFound, code: events.CodeNotFound, message: "no roles name " + stripControlChars(q.Who), hint: hint}
 	}
 	out := &events.Access{Definitions: c.Digest, Grants: c.GrantsOf(q.Who)}
 	if q.Action != "" {
@@ -106,28 +107,28 @@ func (a *app) accessByFiles(names []string, q events.AskAccess) error {
 }
 
 func (a *app) printAccess(out events.Access, q events.AskAccess) error {
-	refused := out.Allowed != nil && !*out.Allowed
+	denied := out.Allowed != nil && !*out.Allowed
 	switch {
 	case a.output == "json":
 		if err := a.printJSON(out); err != nil {
 			return err
 		}
 	case a.output == "csv":
-		return accessSheet(a.stdout, out.Grants)
+		return writeAccessCSV(a.stdout, out.Grants)
 	case q.Wide:
-		a.printWide(out.Wide)
+		a.printBroadPermissions(out.Wide)
 	case out.Allowed != nil:
-		fmt.Fprintln(a.stdout, answerText(out))
+		fmt.Fprintln(a.stdout, formatAccessAnswer(out))
 	default:
 		a.printGrants(out.Grants, q.Who)
 	}
-	if refused {
-		return &failure{exit: exitDenied}
+	if denied {
+		return &failure{exitCode: exitDenied}
 	}
 	return nil
 }
 
-func answerText(out events.Access) string {
+func formatAccessAnswer(out events.Access) string {
 	word, since := "no", ""
 	if *out.Allowed {
 		word = "yes"
@@ -140,20 +141,20 @@ func answerText(out events.Access) string {
 
 func (a *app) printGrants(grants []events.Grant, who string) {
 	if len(grants) == 0 {
-		a.note("%s", oneLine(cmp.Or(prefixed("no permissions for ", who), "only administrators have permissions")))
+		a.printNote("%s", oneLine(cmp.Or(prefixIfSet("no permissions for ", who), "only administrators have permissions")))
 		return
 	}
-	t := table{head: []string{"WHO", "MAY", "FOR", "AS", "BY", "SINCE"}}
-	if !slices.ContainsFunc(grants, func(g events.Grant) bool { return g.Since != nil }) { // files do not know
-		t.head = t.head[:5]
+	t := table{header: []string{"WHO", "MAY", "FOR", "AS", "BY", "SINCE"}}
+	if !slices.ContainsFunc(grants, func(g events.Grant) bool { return g.Since != nil }) { // files have no grant times
+		t.header = t.header[:5]
 	}
 	for _, g := range grants {
-		t.add(grantCells(g)[:len(t.head)]...)
+		t.addRow(grantCells(g)[:len(t.header)]...)
 	}
 	t.print(a.stdout, "")
 }
 
-// grantCells are what a grant shows in a table.
+// grantCells returns the table cells for a grant.
 func grantCells(g events.Grant) []string {
 	since, by := "", g.File
 	if g.Since != nil {
@@ -169,9 +170,9 @@ func grantCells(g events.Grant) []string {
 	return []string{g.Who, may, g.For, cmp.Or(strings.Join(g.Roles, ", "), g.Kind), by, since}
 }
 
-func (a *app) printWide(wide []events.Wide) {
+func (a *app) printBroadPermissions(wide []events.Wide) {
 	if len(wide) == 0 {
-		a.note("no permission allows more than its limits say")
+		a.printNote("no permission allows more than its limits say")
 	}
 	for _, w := range wide {
 		fmt.Fprintln(a.stdout, oneLine(w.What))
@@ -184,12 +185,12 @@ func (a *app) printWide(wide []events.Wide) {
 	}
 }
 
-// accessSheet writes who may do what, for spreadsheets.
-func accessSheet(out io.Writer, grants []events.Grant) error {
+// writeAccessCSV writes the grants as CSV.
+func writeAccessCSV(out io.Writer, grants []events.Grant) error {
 	rows := [][]string{{"who", "kind", "may", "for", "as", "by", "since", "source"}}
 	for _, g := range grants {
 		cells := grantCells(g)
-		row := []string{g.Who, g.Kind, cells[1], g.For, strings.Join(g.Roles, sheet.Between), cells[4], moment(g.Since), g.Source}
+		row := []string{g.Who, g.Kind, cells[1], g.For, strings.Join(g.Roles, sheet.Between), cells[4], formatCSVTime(g.Since), g.Source}
 		for i := range row {
 			row[i] = oneLine(row[i])
 		}

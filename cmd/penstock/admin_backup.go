@@ -32,14 +32,14 @@ task-key.pem, keep it with your secrets.`,
 		Example: `  penstock admin backup /backup
   penstock admin backup penstock.tar --nats nats://nats-1:4222 --creds /etc/penstock/creds`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			return a.backup(cmd, o, arg[0])
+			return a.runBackup(cmd, o, arg[0])
 		},
 	}
-	externalFlags(cmd, &o)
+	addExternalNATSFlags(cmd, &o)
 	return cmd
 }
 
-func (a *app) backup(cmd *cobra.Command, o engine.Options, path string) error {
+func (a *app) runBackup(cmd *cobra.Command, o engine.Options, path string) error {
 	if st, err := os.Stat(path); err == nil && st.IsDir() {
 		path = filepath.Join(path, "penstock-"+a.now().UTC().Format("20060102T150405Z")+".tar")
 	} else if err == nil {
@@ -51,7 +51,7 @@ func (a *app) backup(cmd *cobra.Command, o engine.Options, path string) error {
 	}
 	defer os.Remove(tmp.Name())
 	defer tmp.Close()
-	if err := a.copyInto(cmd, o, tmp); err != nil {
+	if err := a.writeBackup(cmd, o, tmp); err != nil {
 		return err
 	}
 	if err := tmp.Sync(); err != nil {
@@ -70,15 +70,15 @@ func (a *app) backup(cmd *cobra.Command, o engine.Options, path string) error {
 	return a.printBackup(m, path)
 }
 
-// copyInto writes a copy of the installation to w.
-func (a *app) copyInto(cmd *cobra.Command, o engine.Options, w io.Writer) error {
+// writeBackup writes a backup of the installation to w.
+func (a *app) writeBackup(cmd *cobra.Command, o engine.Options, w io.Writer) error {
 	if o.External != "" || o.Creds != "" || o.Context != "" {
-		dir, err := os.MkdirTemp("", "penstock-backup-") // nothing of this is kept
+		dir, err := os.MkdirTemp("", "penstock-backup-") // scratch space only
 		if err != nil {
 			return err
 		}
 		defer os.RemoveAll(dir)
-		o.Dir, o.Log = dir, logger(a.stderr, false)
+		o.Dir, o.Log = dir, newLogger(a.stderr, false)
 		_, err = engine.Backup(cmd.Context(), o, w)
 		return err
 	}
@@ -87,14 +87,14 @@ func (a *app) copyInto(cmd *cobra.Command, o engine.Options, w io.Writer) error 
 		return err
 	}
 	if cred.HTTP == "" || cred.Token == "" {
-		return (&failure{exit: exitFailed, code: "failed", message: "the credential has no HTTP address or token, and a backup comes over HTTP"}).
-			withHint("the credential is %s (from %s)", from.path, from.from)
+		return (&failure{exitCode: exitFailed, code: "failed", message: "the credential has no HTTP address or token, and a backup comes over HTTP"}).
+			withHint("the credential is %s (from %s)", from.path, from.source)
 	}
-	return download(cmd.Context(), cred, cred.HTTP+"/v1/backup", w)
+	return downloadBackup(cmd.Context(), cred, cred.HTTP+"/v1/backup", w)
 }
 
-func download(ctx context.Context, cred *bus.Credential, url string, w io.Writer) error {
-	transport, err := transportFor(cred)
+func downloadBackup(ctx context.Context, cred *bus.Credential, url string, w io.Writer) error {
+	transport, err := newHTTPTransport(cred)
 	if err != nil {
 		return err
 	}
@@ -103,16 +103,16 @@ func download(ctx context.Context, cred *bus.Credential, url string, w io.Writer
 		return err
 	}
 	r.Header.Set("Authorization", "Bearer "+cred.Token)
-	answer, err := (&http.Client{Transport: transport}).Do(r)
+	resp, err := (&http.Client{Transport: transport}).Do(r)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(answer.Body, 4<<10)) // only to say why
-		return fmt.Errorf("%s: %s: %s", url, answer.Status, clean(string(text)))
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // best effort, for the error message
+		return fmt.Errorf("%s: %s: %s", url, resp.Status, stripControlChars(string(text)))
 	}
-	if _, err := io.Copy(w, answer.Body); err != nil {
+	if _, err := io.Copy(w, resp.Body); err != nil {
 		return fmt.Errorf("the backup was interrupted; see the server's log: %w", err)
 	}
 	return nil
@@ -137,10 +137,10 @@ new-epoch). A restore that fails removes what it created and can be repeated.`,
 				return err
 			}
 			defer f.Close()
-			if o.Dir, err = a.serverDir(); err != nil {
+			if o.Dir, err = a.serverDataDir(); err != nil {
 				return err
 			}
-			o.Log = logger(a.stderr, false)
+			o.Log = newLogger(a.stderr, false)
 			m, err := engine.Restore(cmd.Context(), o, f)
 			if err != nil {
 				return err
@@ -149,14 +149,14 @@ new-epoch). A restore that fails removes what it created and can be repeated.`,
 				return err
 			}
 			if workers, needed := engine.NeedTaskKey(o.Dir); needed && o.External == "" && o.Creds == "" && o.Context == "" {
-				a.note("the backup has no keys: put the old server's task-key.pem into %s before the first start, or these workers refuse their tasks until they get new credentials: %s", o.Dir, strings.Join(workers, ", "))
+				a.printNote("the backup has no keys: put the old server's task-key.pem into %s before the first start, or these workers refuse their tasks until they get new credentials: %s", o.Dir, strings.Join(workers, ", "))
 			}
-			a.note("credentials are as they were on %s: check penstock auth list, and revoke credentials of people who have left since", stamp(m.Began))
-			a.note("all runs are stopped: start the server, check what is deployed, then run penstock admin new-epoch --all --reason TEXT")
+			a.printNote("credentials are as they were on %s: check penstock auth list, and revoke credentials of people who have left since", formatTime(m.Began))
+			a.printNote("all runs are stopped: start the server, check what is deployed, then run penstock admin new-epoch --all --reason TEXT")
 			return nil
 		},
 	}
-	externalFlags(cmd, &o)
+	addExternalNATSFlags(cmd, &o)
 	return cmd
 }
 
@@ -164,15 +164,15 @@ func (a *app) printBackup(m *engine.BackupManifest, path string) error {
 	if a.output == "json" {
 		return a.printJSON(map[string]any{"file": path, "manifest": m})
 	}
-	t := table{head: []string{"STREAM", "MESSAGES", "LAST", "BYTES"}}
+	t := table{header: []string{"STREAM", "MESSAGES", "LAST", "BYTES"}}
 	for _, s := range m.Streams {
-		held, err := s.Holds()
+		contents, err := s.Holds()
 		if err != nil {
 			return err
 		}
-		t.add(s.Name, fmt.Sprint(held.Messages), fmt.Sprint(held.LastSeq), fmt.Sprint(s.Bytes))
+		t.addRow(s.Name, fmt.Sprint(contents.Messages), fmt.Sprint(contents.LastSeq), fmt.Sprint(s.Bytes))
 	}
 	t.print(a.stdout, "")
-	fields(a.stdout, "", "Backup", path, "Of", m.Began.Format(time.RFC3339), "By", m.Version)
+	printFields(a.stdout, "", "Backup", path, "Of", m.Began.Format(time.RFC3339), "By", m.Version)
 	return nil
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/penstock-cd/penstock/engine"
 )
 
-// clusterMembers are the users that the printed configuration has where none
-// are named: those of the examples.
-var clusterMembers = []string{"admin:admin", "user:marta", "user:li", "user:bot", "worker:worker", "publisher:ci"}
+// defaultClusterMembers are the NATS users in the printed configuration if --member
+// is not set. They match the examples.
+var defaultClusterMembers = []string{"admin:admin", "user:marta", "user:li", "user:bot", "worker:worker", "publisher:ci"}
 
 func (a *app) adminBootstrapCommand() *cobra.Command {
 	o := engine.Options{}
@@ -60,10 +60,10 @@ the engine who asks.`,
 				if apply || dry || what != "config" || o.Creds != "" || o.Context != "" {
 					return usagef("--out writes the configuration of a server; of the other flags it takes --member, --route and --nats, for the address in the credentials")
 				}
-				return a.writeCluster(out, o.External, members, routes)
+				return a.writeClusterConfig(out, o.External, members, routes)
 			}
 			if apply || dry {
-				return a.bootstrap(cmd.Context(), o, apply && !dry)
+				return a.bootstrapStreams(cmd.Context(), o, apply && !dry)
 			}
 			for flag, value := range map[string]string{"--nats": o.External, "--creds": o.Creds, "--context": o.Context} {
 				if value != "" {
@@ -71,12 +71,12 @@ the engine who asks.`,
 				}
 			}
 			if !cmd.Flags().Changed("member") {
-				members = clusterMembers
+				members = defaultClusterMembers
 			}
-			return a.printCluster(what, members, routes, o.Replicas)
+			return a.printClusterConfig(what, members, routes, o.Replicas)
 		},
 	}
-	externalFlags(cmd, &o)
+	addExternalNATSFlags(cmd, &o)
 	f := cmd.Flags()
 	f.StringArrayVar(&members, "member", nil, "user of the configuration, `KIND:NAME` or worker:NAME:POOL; repeatable (default: those of the examples)")
 	f.StringArrayVar(&routes, "route", nil, "`URL` of a server of the cluster, as nats://HOST:6222; repeatable")
@@ -86,9 +86,9 @@ the engine who asks.`,
 	return cmd
 }
 
-// writeCluster writes the configuration of a server with everything that its
-// users need.
-func (a *app) writeCluster(dir, url string, members, routes []string) error {
+// writeClusterConfig writes a NATS server configuration to dir, along with its
+// users' passwords and credentials.
+func (a *app) writeClusterConfig(dir, url string, members, routes []string) error {
 	if url == "" {
 		var hosts []string
 		for _, r := range routes {
@@ -102,15 +102,15 @@ func (a *app) writeCluster(dir, url string, members, routes []string) error {
 	if err != nil {
 		return usagef("%v", err)
 	}
-	return show(a, map[string]any{"files": written}, func(map[string]any) {
+	return printResult(a, map[string]any{"files": written}, func(map[string]any) {
 		for _, path := range written {
 			fmt.Fprintln(a.stdout, path)
 		}
-		a.note("these files contain passwords; give each credential only to its owner\na running server applies the change with: nats-server --signal reload")
+		a.printNote("these files contain passwords; give each credential only to its owner\na running server applies the change with: nats-server --signal reload")
 	})
 }
 
-func (a *app) printCluster(what string, members, routes []string, replicas int) error {
+func (a *app) printClusterConfig(what string, members, routes []string, replicas int) error {
 	if replicas == 0 {
 		if replicas = 1; len(routes) >= 3 {
 			replicas = 3
@@ -133,85 +133,87 @@ func (a *app) printCluster(what string, members, routes []string, replicas int) 
 	}
 	fmt.Fprint(a.stdout, `#!/bin/sh
 # Makes the streams, buckets and consumers of Penstock with the nats client, as
-# its engine would. The client needs a context for each account: `+strings.Join(contextsOf(c), ", ")+`.
+# its engine would. The client needs a context for each account: `+strings.Join(natsContextNames(c), ", ")+`.
 set -eu
 `)
 	for _, s := range c.Streams {
-		fmt.Fprintf(a.stdout, "\nnats --context %s stream add --config /dev/stdin <<'EOF'\n%s\nEOF\n", contextOf(s.Account), s.Config)
+		fmt.Fprintf(a.stdout, "\nnats --context %s stream add --config /dev/stdin <<'EOF'\n%s\nEOF\n", natsContextName(s.Account), s.Config)
 	}
 	for _, s := range c.Consumers {
-		fmt.Fprintf(a.stdout, "\nnats --context %s consumer add PENSTOCK_TASKS --config /dev/stdin <<'EOF'\n%s\nEOF\n", contextOf(s.Account), s.Config)
+		fmt.Fprintf(a.stdout, "\nnats --context %s consumer add PENSTOCK_TASKS --config /dev/stdin <<'EOF'\n%s\nEOF\n", natsContextName(s.Account), s.Config)
 	}
 	return nil
 }
 
-// printAccounts prints what there is to make in each account.
+// printAccounts prints the exports, imports and users to create in each account.
 func (a *app) printAccounts(list []engine.Account) {
-	t := table{head: []string{"ACCOUNT", "", "", "SUBJECT", "WITH"}}
+	t := table{header: []string{"ACCOUNT", "", "", "SUBJECT", "WITH"}}
 	for _, acc := range list {
 		stores := "without JetStream"
 		if acc.JetStream {
 			stores = "with JetStream"
 		}
-		t.add(acc.Name, stores)
+		t.addRow(acc.Name, stores)
 		for _, s := range acc.Exports {
-			t.add("", "export", s.Kind, s.Subject, "for "+s.Account)
+			t.addRow("", "export", s.Kind, s.Subject, "for "+s.Account)
 		}
 		for _, s := range acc.Imports {
 			from := "of " + s.Account
 			if s.Kind == "service" {
 				from += ", shares the connection"
 			}
-			t.add("", "import", s.Kind, s.Subject, from)
+			t.addRow("", "import", s.Kind, s.Subject, from)
 		}
 		for _, u := range acc.Users {
-			user := "user " + u.Name // in its first row
+			user := "user " + u.Name // shown in the user's first row only
 			for _, s := range u.Publish {
-				t.add("", user, "publish", s)
+				t.addRow("", user, "publish", s)
 				user = ""
 			}
 			for _, s := range u.Subscribe {
-				t.add("", user, "subscribe", s)
+				t.addRow("", user, "subscribe", s)
 				user = ""
 			}
 			if user != "" {
-				t.add("", user, "everything")
+				t.addRow("", user, "everything")
 			}
 		}
 	}
 	t.print(a.stdout, "")
 }
 
-// contextOf names the context of an account as the engine looks for it.
-func contextOf(account string) string {
+// natsContextName returns the name of the nats context that the engine uses for an
+// account.
+func natsContextName(account string) string {
 	word, _, _ := strings.Cut(strings.ToLower(account), "_")
 	return strings.TrimSuffix("engine-"+word, "-engine")
 }
 
-func contextsOf(c *engine.Cluster) []string {
+func natsContextNames(c *engine.Cluster) []string {
 	var list []string
 	for _, s := range c.Streams {
-		list = append(list, contextOf(s.Account))
+		list = append(list, natsContextName(s.Account))
 	}
 	slices.Sort(list)
 	return slices.Compact(list)
 }
 
-// bootstrap compares with the server, and makes what is missing.
-func (a *app) bootstrap(ctx context.Context, o engine.Options, apply bool) error {
+// bootstrapStreams compares the server's streams with the required ones and, if
+// apply is set, creates the missing ones.
+func (a *app) bootstrapStreams(ctx context.Context, o engine.Options, apply bool) error {
 	if o.External == "" && o.Creds == "" && o.Context == "" {
 		return usagef("which NATS server? The embedded one needs nothing").withHint("--nats URL, with --creds DIR, --context NAME or NATS_PASSWORD")
 	}
-	dir, err := os.MkdirTemp("", "penstock-bootstrap-") // nothing of this is kept
+	dir, err := os.MkdirTemp("", "penstock-bootstrap-") // scratch space only
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	o.Dir, o.Log = dir, logger(a.stderr, false)
+	o.Dir, o.Log = dir, newLogger(a.stderr, false)
 	list, err := engine.Bootstrap(ctx, o, apply)
 	if len(list) > 0 {
-		if printed := a.printStreamStates(list); printed != nil {
-			return printed
+		if printErr := a.printStreamStates(list); printErr != nil {
+			return printErr
 		}
 	}
 	if err != nil {
@@ -219,22 +221,22 @@ func (a *app) bootstrap(ctx context.Context, o engine.Options, apply bool) error
 	}
 	different := slices.ContainsFunc(list, func(s engine.StreamState) bool { return s.State == "different" })
 	if different {
-		return (&failure{exit: exitFailed, code: "different", message: "some streams have wrong settings; nothing was changed"}).
+		return (&failure{exitCode: exitFailed, code: "different", message: "some streams have wrong settings; nothing was changed"}).
 			withHint("correct them with nats stream edit, or remove them if they are empty")
 	}
 	if !apply && slices.ContainsFunc(list, func(s engine.StreamState) bool { return s.State == "missing" }) {
-		a.note("--apply creates missing streams; the engine also does at its first start")
+		a.printNote("--apply creates missing streams; the engine also does at its first start")
 	}
 	return nil
 }
 
 func (a *app) printStreamStates(list []engine.StreamState) error {
-	return show(a, map[string]any{"streams": list}, func(map[string]any) {
-		t := table{head: []string{"ACCOUNT", "STREAM", "STATE"}}
+	return printResult(a, map[string]any{"streams": list}, func(map[string]any) {
+		t := table{header: []string{"ACCOUNT", "STREAM", "STATE"}}
 		for _, s := range list {
-			t.add(s.Account, s.Name, s.State)
+			t.addRow(s.Account, s.Name, s.State)
 			for _, d := range s.Differs {
-				t.add("", "", "  "+d)
+				t.addRow("", "", "  "+d)
 			}
 		}
 		t.print(a.stdout, "")

@@ -11,10 +11,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// bootstrapped runs a server with the configuration that was printed.
-func bootstrapped(t *testing.T) *server.Server {
+// startBootstrappedNATS starts a NATS server with the configuration that admin
+// bootstrap prints.
+func startBootstrappedNATS(t *testing.T) *server.Server {
 	t.Helper()
-	r := penstock(t, "admin", "bootstrap", "--member", "admin:ops", "--member", "worker:b1:builders")
+	r := runCLI(t, "admin", "bootstrap", "--member", "admin:ops", "--member", "worker:b1:builders")
 	if r.code != 0 {
 		t.Fatalf("exit %d: %s", r.code, r.stderr)
 	}
@@ -38,8 +39,9 @@ func bootstrapped(t *testing.T) *server.Server {
 	return s
 }
 
-// states gives how many streams are in each state.
-func states(t *testing.T, text string) map[string]int {
+// countStreamStates returns the number of streams in each state, given admin
+// bootstrap's JSON output.
+func countStreamStates(t *testing.T, text string) map[string]int {
 	t.Helper()
 	var answer struct{ Streams []struct{ State string } }
 	if err := json.Unmarshal([]byte(text), &answer); err != nil {
@@ -52,13 +54,13 @@ func states(t *testing.T, text string) map[string]int {
 	return count
 }
 
-func TestBootstrapMakesWhatIsMissingAndNothingElse(t *testing.T) {
+func TestBootstrap_CreatesOnlyMissingStreams(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
-	s := bootstrapped(t)
+	s := startBootstrappedNATS(t)
 	t.Setenv("NATS_PASSWORD", "p-engine")
 	bootstrap := func(how string) (int, map[string]int, string) {
-		r := penstock(t, "admin", "bootstrap", how, "--nats", s.ClientURL(), "-o", "json")
-		return r.code, states(t, r.out), r.stderr
+		r := runCLI(t, "admin", "bootstrap", how, "--nats", s.ClientURL(), "-o", "json")
+		return r.code, countStreamStates(t, r.out), r.stderr
 	}
 	exit, count, errs := bootstrap("--dry-run")
 	if exit != 0 || len(count) != 1 || count["missing"] < 10 {
@@ -93,7 +95,7 @@ func TestBootstrapMakesWhatIsMissingAndNothingElse(t *testing.T) {
 	if _, err := js.UpdateStream(t.Context(), changed); err != nil {
 		t.Fatal(err)
 	}
-	r := penstock(t, "admin", "bootstrap", "--apply", "--nats", s.ClientURL())
+	r := runCLI(t, "admin", "bootstrap", "--apply", "--nats", s.ClientURL())
 	for _, want := range []string{"maximum age is 1h0m0s, must be 0s", "direct get allowed is true, must be false"} {
 		if r.code != exitFailed || !strings.Contains(r.out, want) || !strings.Contains(r.stderr, "nothing was changed") {
 			t.Errorf("a stream that somebody changed: exit %d, want %q in:\n%s%s", r.code, want, r.out, r.stderr)
@@ -108,7 +110,7 @@ func TestBootstrapMakesWhatIsMissingAndNothingElse(t *testing.T) {
 	}
 }
 
-func TestBootstrapSaysWhatItNeeds(t *testing.T) {
+func TestBootstrap_UsageErrors(t *testing.T) {
 	for _, name := range []string{"NATS_URL", "NATS_USER", "NATS_PASSWORD", "NATS_CREDS", "NATS_CONTEXT", "PENSTOCK_ENGINE_PASSWORD"} {
 		t.Setenv(name, "")
 	}
@@ -123,16 +125,16 @@ func TestBootstrapSaysWhatItNeeds(t *testing.T) {
 		`context "nowhere"`:              {"--dry-run", "--context", "nowhere"},
 		"no credentials for account ENG": {"--dry-run", "--nats", "nats://127.0.0.1:1", "--creds", t.TempDir()},
 	} {
-		r := penstock(t, append([]string{"admin", "bootstrap"}, args...)...)
+		r := runCLI(t, append([]string{"admin", "bootstrap"}, args...)...)
 		if r.code == 0 || !strings.Contains(strings.ToLower(r.stderr), strings.ToLower(want)) {
 			t.Errorf("%v: exit %d, want it to say %q:\n%s", args, r.code, want, r.stderr)
 		}
 	}
 }
 
-// What the script gives to the nats client are the streams that the engine makes.
-func TestScriptHasEveryStream(t *testing.T) {
-	r := penstock(t, "admin", "bootstrap", "streams", "--replicas", "3")
+// The script must create the same streams as the engine.
+func TestBootstrap_ScriptCreatesAllStreams(t *testing.T) {
+	r := runCLI(t, "admin", "bootstrap", "streams", "--replicas", "3")
 	if r.code != 0 {
 		t.Fatal(r.stderr)
 	}

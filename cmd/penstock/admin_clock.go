@@ -25,11 +25,11 @@ and your name.`,
 			if q.Reason == "" {
 				return usagef("--reason is required: the audit log records why the clocks are right")
 			}
-			return report(cmd.Context(), a, events.VerbClockAccept, q, a.printClocks)
+			return fetchAndPrint(cmd.Context(), a, events.VerbClockAccept, q, a.printClocks)
 		},
 	}
 	accept.Flags().StringVarP(&q.Reason, "reason", "m", "", "`TEXT` for the audit log: why the clocks are right")
-	c := group("clock", "Look after the clocks of the engines", accept)
+	c := newParentCommand("clock", "Look after the clocks of the engines", accept)
 	c.Long = `What is done when an engine does not know what time it is.`
 	return c
 }

@@ -41,7 +41,7 @@ the listed runs and their deployments before.`,
 			if one {
 				q.Partition = &partition
 			}
-			return a.newEpoch(cmd.Context(), q, reason, yes)
+			return a.runNewEpoch(cmd.Context(), q, reason, yes)
 		},
 	}
 	f := c.Flags()
@@ -52,10 +52,10 @@ the listed runs and their deployments before.`,
 	return c
 }
 
-// newEpoch shows what is stopped and, with a reason, has it go on.
-func (a *app) newEpoch(ctx context.Context, q events.NewEpoch, reason string, yes bool) error {
+// runNewEpoch lists the stopped partitions and, if reason is set, resumes them.
+func (a *app) runNewEpoch(ctx context.Context, q events.NewEpoch, reason string, yes bool) error {
 	ask := func(q events.NewEpoch) (list events.Epochs, err error) {
-		_, err = a.askFor(ctx, max(a.timeout, verifyLimit), events.VerbNewEpoch, q, &list)
+		_, err = a.sendRequestWithTimeout(ctx, max(a.timeout, verifyAllTimeout), events.VerbNewEpoch, q, &list)
 		return list, err
 	}
 	stopped, err := ask(q)
@@ -63,7 +63,7 @@ func (a *app) newEpoch(ctx context.Context, q events.NewEpoch, reason string, ye
 		return err
 	}
 	if reason == "" || len(stopped.Epochs) == 0 {
-		return show(a, stopped, func(events.Epochs) {
+		return printResult(a, stopped, func(events.Epochs) {
 			if len(stopped.Epochs) == 0 {
 				fmt.Fprintln(a.stdout, "no partition is stopped")
 				return
@@ -73,12 +73,12 @@ func (a *app) newEpoch(ctx context.Context, q events.NewEpoch, reason string, ye
 			if q.Partition != nil {
 				which = fmt.Sprint("--partition ", *q.Partition)
 			}
-			a.note("nothing was changed; to continue with the existing data: penstock admin new-epoch %s --reason TEXT", which)
+			a.printNote("nothing was changed; to continue with the existing data: penstock admin new-epoch %s --reason TEXT", which)
 		})
 	}
 	if !yes {
 		printEpochs(a.stderr, stopped)
-		if err := a.confirm(ctx, "let "+count(len(stopped.Epochs), "partition")+" go on from what there is", "nothing was changed"); err != nil {
+		if err := a.confirm(ctx, "let "+formatCount(len(stopped.Epochs), "partition")+" go on from what there is", "nothing was changed"); err != nil {
 			return err
 		}
 	}
@@ -90,12 +90,12 @@ func (a *app) newEpoch(ctx context.Context, q events.NewEpoch, reason string, ye
 		}
 		done.Epochs = append(done.Epochs, list.Epochs...)
 	}
-	return show(a, done, func(events.Epochs) { printEpochs(a.stdout, done) })
+	return printResult(a, done, func(events.Epochs) { printEpochs(a.stdout, done) })
 }
 
 func printEpochs(w io.Writer, list events.Epochs) {
 	var resumed []int
-	var stopped []events.StoppedPartition // of which no more is known than why
+	var stopped []events.StoppedPartition // partitions with a stop reason but no further details
 	for _, e := range list.Epochs {
 		if e.Resumed {
 			resumed = append(resumed, e.Partition)

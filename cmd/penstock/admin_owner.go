@@ -41,7 +41,7 @@ permissions keep their wider meaning. --none returns to that.`,
 			if q.DryRun && !q.None && q.Source == "" {
 				return usagef("--dry-run needs the source that would be the owner, or --none")
 			}
-			return a.nameOwner(cmd.Context(), q)
+			return a.showOrSetOwner(cmd.Context(), q)
 		},
 	}
 	cmd.Flags().BoolVar(&q.DryRun, "dry-run", false, "only show what would change")
@@ -49,28 +49,28 @@ permissions keep their wider meaning. --none returns to that.`,
 	return cmd
 }
 
-func (a *app) nameOwner(ctx context.Context, q events.NameOwner) error {
+func (a *app) showOrSetOwner(ctx context.Context, q events.NameOwner) error {
 	if q.Source == "" && !q.None {
 		info, err := fetch[events.ServerInfo](ctx, a, events.VerbServer, nil)
 		if err != nil {
 			return err
 		}
-		return show(a, events.OwnerNamed{Owner: info.Owner}, func(is events.OwnerNamed) { fmt.Fprintln(a.stdout, cmp.Or(clean(is.Owner), "none")) })
+		return printResult(a, events.OwnerNamed{Owner: info.Owner}, func(is events.OwnerNamed) { fmt.Fprintln(a.stdout, cmp.Or(stripControlChars(is.Owner), "none")) })
 	}
-	return report(ctx, a, events.VerbOwner, q, func(named events.OwnerNamed) {
+	return fetchAndPrint(ctx, a, events.VerbOwner, q, func(named events.OwnerNamed) {
 		for _, line := range named.Changes {
 			fmt.Fprintln(a.stdout, oneLine(line))
 		}
 		switch {
 		case q.DryRun:
-			a.note("(dry run: nothing was changed)")
+			a.printNote("(dry run: nothing was changed)")
 		case named.Owner == "":
-			a.note("the installation no longer has an owner (was %s)", clean(cmp.Or(named.Before, "none")))
+			a.printNote("the installation no longer has an owner (was %s)", stripControlChars(cmp.Or(named.Before, "none")))
 		default:
-			a.note("the installation belongs to %s (was %s)", clean(named.Owner), clean(cmp.Or(named.Before, "none")))
+			a.printNote("the installation belongs to %s (was %s)", stripControlChars(named.Owner), stripControlChars(cmp.Or(named.Before, "none")))
 		}
 		if !q.None {
-			a.note("Runs, credentials and other definitions stay. To undo this: penstock admin owner %s", shellWord(cmp.Or(named.Before, "--none")))
+			a.printNote("Runs, credentials and other definitions stay. To undo this: penstock admin owner %s", shellQuote(cmp.Or(named.Before, "--none")))
 		}
 	})
 }

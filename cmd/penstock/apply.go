@@ -52,20 +52,20 @@ watches must be changed there.`,
 			}
 			var unread []workflows.Problem
 			var err error
-			if request.Files, unread, err = a.readSources(files); err != nil {
+			if request.Files, unread, err = a.readSourceFiles(files); err != nil {
 				return err
 			}
-			if a.tellProblems(unread) && request.Prune {
+			if a.printProblems(unread) && request.Prune {
 				return usagef("with --prune all files must be readable; otherwise their definitions would be removed")
 			}
 			named := request.Source != ""
-			request.Source = cmp.Or(request.Source, sourceOf(files))
-			err = a.apply(cmd.Context(), request, dryRun, yes, a.attended)
+			request.Source = cmp.Or(request.Source, defaultSourceName(files))
+			err = a.applyDefinitions(cmd.Context(), request, dryRun, yes, a.interactive)
 			if err == nil && request.Prune && !named {
-				err = a.tellEarlier(cmd.Context(), pathsOf(files))
+				err = a.warnAboutLegacySource(cmd.Context(), legacySourceName(files))
 			}
 			if err == nil && len(unread) > 0 {
-				return usagef("%s could not be read; the others were applied", count(len(unread), "file"))
+				return usagef("%s could not be read; the others were applied", formatCount(len(unread), "file"))
 			}
 			return err
 		},
@@ -80,27 +80,28 @@ watches must be changed there.`,
 	return cmd
 }
 
-// apply shows what would change where somebody looks or something may be
-// removed, and puts the definitions in force. watched says that somebody looks.
-func (a *app) apply(ctx context.Context, request events.Apply, dryRun, yes, watched bool) error {
+// applyDefinitions applies the definitions in request. Unless yes is set, it
+// previews the changes first if the session is interactive or definitions may be
+// pruned.
+func (a *app) applyDefinitions(ctx context.Context, request events.Apply, dryRun, yes, interactive bool) error {
 	shown := false
-	if dryRun || !yes && (watched || request.Prune) {
-		var would events.Applied
-		request.ID, request.DryRun = commandID(), true
-		if _, err := a.askFor(ctx, a.patience(), events.VerbApply, request, &would); err != nil {
+	if dryRun || !yes && (interactive || request.Prune) {
+		var preview events.Applied
+		request.ID, request.DryRun = newCommandID(), true
+		if _, err := a.sendRequestWithTimeout(ctx, a.longRequestTimeout(), events.VerbApply, request, &preview); err != nil {
 			return err
 		}
 		if dryRun {
-			return a.printApplied(would, request.Files, true)
+			return a.printApplied(preview, request.Files, true)
 		}
-		removed := changed(would, "removed")
-		if len(removed) > 0 && !watched {
-			return usagef("%s would be removed: %s", count(len(removed), "definition"), strings.Join(removed, ", ")).withHint("confirm with --yes")
+		removed := definitionsWithChange(preview, "removed")
+		if len(removed) > 0 && !interactive {
+			return usagef("%s would be removed: %s", formatCount(len(removed), "definition"), strings.Join(removed, ", ")).withHint("confirm with --yes")
 		}
-		if lines := applyLines(would); watched && len(lines) > 0 {
-			a.note("%s", strings.Join(lines, "\n"))
+		if lines := formatApplyPreview(preview); interactive && len(lines) > 0 {
+			a.printNote("%s", strings.Join(lines, "\n"))
 			shown = true
-			if len(removed) > 0 || weakens(would) {
+			if len(removed) > 0 || hasWeakerChange(preview) {
 				if err := a.confirm(ctx, "apply", "nothing was changed"); err != nil {
 					return err
 				}
@@ -108,22 +109,23 @@ func (a *app) apply(ctx context.Context, request events.Apply, dryRun, yes, watc
 		}
 	}
 	var applied events.Applied
-	request.ID, request.DryRun = commandID(), false
-	if _, err := a.askFor(ctx, a.patience(), events.VerbApply, request, &applied); err != nil {
+	request.ID, request.DryRun = newCommandID(), false
+	if _, err := a.sendRequestWithTimeout(ctx, a.longRequestTimeout(), events.VerbApply, request, &applied); err != nil {
 		return err
 	}
 	if !shown && a.output != "json" && !request.NoWeaker {
 		for _, m := range applied.Meaning {
 			if m.Weaker {
-				a.note("%s", meaning(m))
+				a.printNote("%s", formatDiffLine(m))
 			}
 		}
 	}
 	return a.printApplied(applied, request.Files, false)
 }
 
-// changed names the definitions of which a change makes one thing.
-func changed(a events.Applied, change string) (names []string) {
+// definitionsWithChange returns the Kind/name of each definition with the given
+// change, such as "removed".
+func definitionsWithChange(a events.Applied, change string) (names []string) {
 	for _, d := range a.Definitions {
 		if d.Change == change {
 			names = append(names, d.Kind+"/"+d.Name)
@@ -132,42 +134,44 @@ func changed(a events.Applied, change string) (names []string) {
 	return names
 }
 
-// applyLines says what would change, and what that means.
-func applyLines(a events.Applied) (lines []string) {
+// formatApplyPreview returns one line for each changed definition and for each
+// effect of the changes.
+func formatApplyPreview(a events.Applied) (lines []string) {
 	for _, change := range []string{"created", "changed", "removed"} {
-		for _, name := range changed(a, change) {
-			lines = append(lines, change+": "+clean(name))
+		for _, name := range definitionsWithChange(a, change) {
+			lines = append(lines, change+": "+stripControlChars(name))
 		}
 	}
 	for _, m := range a.Meaning {
-		lines = append(lines, meaning(m))
+		lines = append(lines, formatDiffLine(m))
 	}
 	return lines
 }
 
-// meaning is a line of penstock diff.
-func meaning(m events.Meaning) string {
+// formatDiffLine formats the effect of a change as penstock diff does.
+func formatDiffLine(m events.Meaning) string {
 	if m.Weaker {
 		return "! weaker: " + oneLine(m.Text)
 	}
 	return "  " + oneLine(m.Text)
 }
 
-func weakens(a events.Applied) bool {
+func hasWeakerChange(a events.Applied) bool {
 	return slices.ContainsFunc(a.Meaning, func(m events.Meaning) bool { return m.Weaker })
 }
 
-// printApplied shows what became of what was sent, and what else has changed.
+// printApplied prints the result for each definition that was sent, and for any
+// other definition that changed.
 func (a *app) printApplied(applied events.Applied, sent []events.SourceFile, dryRun bool) error {
 	refused := 0
-	t := table{head: []string{"KIND", "NAME", "DIGEST", "CHANGE"}}
+	t := table{header: []string{"KIND", "NAME", "DIGEST", "CHANGE"}}
 	for _, d := range applied.Definitions {
 		if d.Change == "refused" {
 			refused++
 		}
 		ours := slices.ContainsFunc(sent, func(f events.SourceFile) bool { return f.Name == d.File })
 		if d.Change != "unchanged" || ours {
-			t.add(d.Kind, d.Name, digest(d.Digest), d.Change)
+			t.addRow(d.Kind, d.Name, shortDigest(d.Digest), d.Change)
 		}
 	}
 	if a.output == "json" {
@@ -178,29 +182,30 @@ func (a *app) printApplied(applied events.Applied, sent []events.SourceFile, dry
 		if len(t.rows) > 0 {
 			t.print(a.stdout, "")
 		}
-		if text := strings.TrimSpace(clean(applied.Text)); text != "" {
-			a.note("%s", text)
+		if text := strings.TrimSpace(stripControlChars(applied.Text)); text != "" {
+			a.printNote("%s", text)
 		}
 		if dryRun {
 			for _, m := range applied.Meaning {
-				a.note("%s", meaning(m))
+				a.printNote("%s", formatDiffLine(m))
 			}
-			a.note("(dry run: nothing was changed)")
+			a.printNote("(dry run: nothing was changed)")
 		}
 		for _, line := range applied.Wide {
-			a.note("! %s", oneLine(line))
+			a.printNote("! %s", oneLine(line))
 		}
 	}
-	if bad := serious(applied.Problems); refused > 0 || bad > 0 {
-		return &failure{exit: exitUsage, code: events.CodeInvalid,
-			message: fmt.Sprintf("%s in the definitions; documents with problems are not in force", count(max(refused, bad), "problem"))}
+	if bad := countErrors(applied.Problems); refused > 0 || bad > 0 {
+		return &failure{exitCode: exitUsage, code: events.CodeInvalid,
+			message: fmt.Sprintf("%s in the definitions; documents with problems are not in force", formatCount(max(refused, bad), "problem"))}
 	}
 	return nil
 }
 
-// readSources reads files, directories and stdin as the server wants them.
-func (a *app) readSources(names []string) ([]events.SourceFile, []workflows.Problem, error) {
-	files, unread, err := a.definitionFiles(names)
+// readSourceFiles reads files, directories and stdin into the form that an apply
+// request uses.
+func (a *app) readSourceFiles(names []string) ([]events.SourceFile, []workflows.Problem, error) {
+	files, unread, err := a.readDefinitionFiles(names)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -209,7 +214,7 @@ func (a *app) readSources(names []string) ([]events.SourceFile, []workflows.Prob
 		if len(f.Content) > parse.MaxFile {
 			return nil, nil, usagef("%s: the file is larger than %d bytes", f.Name, parse.MaxFile).withHint("split it into several files")
 		}
-		text, err := events.Text(f.Content) // JSON would replace what is not UTF-8
+		text, err := events.Text(f.Content) // JSON encoding would replace invalid UTF-8
 		if err != nil {
 			return nil, nil, usagef("%s: %v", f.Name, err)
 		}
@@ -218,10 +223,10 @@ func (a *app) readSources(names []string) ([]events.SourceFile, []workflows.Prob
 	return sources, unread, nil
 }
 
-// definitionFiles reads the files that are named, those in the directories
-// that are named, and stdin for "-"; what is named twice is read once. A file in
-// a directory that cannot be read is a problem.
-func (a *app) definitionFiles(names []string) (files []parse.File, unread []workflows.Problem, err error) {
+// readDefinitionFiles reads the named files, the files in the named directories, and
+// stdin for "-". Each file is read once. An unreadable file in a directory is
+// returned as a problem.
+func (a *app) readDefinitionFiles(names []string) (files []parse.File, unread []workflows.Problem, err error) {
 	seen := map[string]bool{}
 	for _, name := range names {
 		if name == "-" {
@@ -251,8 +256,8 @@ func (a *app) definitionFiles(names []string) (files []parse.File, unread []work
 	return files, unread, nil
 }
 
-// serious counts the problems that are more than warnings.
-func serious(raw []json.RawMessage) (n int) {
+// countErrors returns the number of problems that are not warnings.
+func countErrors(raw []json.RawMessage) (n int) {
 	for _, p := range raw {
 		var problem workflows.Problem
 		if json.Unmarshal(p, &problem) != nil || !problem.Warning {
@@ -262,34 +267,36 @@ func serious(raw []json.RawMessage) (n int) {
 	return n
 }
 
-// count is "1 document", "2 documents".
-func count(n int, noun string) string {
+// formatCount returns n with the singular or plural noun: "1 document", "2
+// documents".
+func formatCount(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// sourceOf is the name of a source that nobody named. It says which repository
-// and which path in it, so that folders of the same name are told apart and a
-// clone elsewhere has the same name.
-func sourceOf(files []string) string {
+// defaultSourceName returns the source name to use without --source. It includes the
+// repository and the path in it, so folders with the same name are distinct and all
+// clones share one name.
+func defaultSourceName(files []string) string {
 	names := make([]string, len(files))
 	for i, file := range files {
-		names[i] = placeOf(file)
+		names[i] = sourceNameForPath(file)
 	}
 	return strings.Join(names, ",")
 }
 
-// placeOf names a file or folder: github.com/acme/shop:penstock.
-func placeOf(file string) string {
+// sourceNameForPath returns the source name of a file or folder, such as
+// github.com/acme/shop:penstock.
+func sourceNameForPath(file string) string {
 	dir, base := file, ""
 	if file == "-" {
 		dir, base = ".", "-"
 	} else if info, err := os.Stat(file); err == nil && !info.IsDir() {
 		dir, base = filepath.Dir(file), filepath.Base(file)
 	}
-	top := git(dir, "rev-parse", "--show-toplevel")
+	top := gitOutput(dir, "rev-parse", "--show-toplevel")
 	if top == "" {
 		full, err := filepath.Abs(filepath.Join(dir, base))
 		if err != nil {
@@ -298,14 +305,14 @@ func placeOf(file string) string {
 		return filepath.ToSlash(full)
 	}
 	repository := top
-	if origin := git(dir, "config", "--get", "remote.origin.url"); origin != "" {
+	if origin := gitOutput(dir, "config", "--get", "remote.origin.url"); origin != "" {
 		repository = repositoryName(origin)
 	}
-	return repository + ":" + strings.TrimSuffix(git(dir, "rev-parse", "--show-prefix")+base, "/")
+	return repository + ":" + strings.TrimSuffix(gitOutput(dir, "rev-parse", "--show-prefix")+base, "/")
 }
 
-// repositoryName is the host and path of a repository's address, which are the
-// same however it is reached, and hold no password.
+// repositoryName returns the host and path of a repository URL. The result is the
+// same for every protocol and contains no password.
 func repositoryName(address string) string {
 	name := address
 	if u, err := url.Parse(address); err == nil && u.Scheme != "" && u.Opaque == "" {
@@ -316,8 +323,8 @@ func repositoryName(address string) string {
 	return strings.TrimSuffix(strings.TrimSuffix(name, "/"), ".git")
 }
 
-// pathsOf is the name that earlier versions gave a source that nobody named.
-func pathsOf(files []string) string {
+// legacySourceName returns the default source name that earlier versions used.
+func legacySourceName(files []string) string {
 	names := make([]string, len(files))
 	for i, f := range files {
 		names[i] = filepath.ToSlash(filepath.Clean(f))
@@ -325,12 +332,12 @@ func pathsOf(files []string) string {
 	return strings.Join(names, ",")
 }
 
-// tellEarlier names what was applied under the path alone, by an earlier
-// version, and was not taken over by this source: it may belong to another
-// repository, so --prune leaves it.
-func (a *app) tellEarlier(ctx context.Context, path string) error {
+// warnAboutLegacySource lists the definitions that are still registered under the
+// legacy source name. They may belong to another repository, so --prune does not
+// remove them.
+func (a *app) warnAboutLegacySource(ctx context.Context, path string) error {
 	var list events.Definitions
-	if _, err := a.ask(ctx, events.VerbDefinitions, nil, &list); err != nil {
+	if _, err := a.sendRequest(ctx, events.VerbDefinitions, nil, &list); err != nil {
 		return err
 	}
 	var left []string
@@ -340,8 +347,8 @@ func (a *app) tellEarlier(ctx context.Context, path string) error {
 		}
 	}
 	if len(left) > 0 {
-		a.note("%s stay in force: an earlier version applied them as %q, which may mean another repository: %s\nif they are not needed: penstock apply -f FILE --source %s --prune, with a FILE that holds what is",
-			count(len(left), "definition"), path, clean(strings.Join(left, ", ")), path)
+		a.printNote("%s stay in force: an earlier version applied them as %q, which may mean another repository: %s\nif they are not needed: penstock apply -f FILE --source %s --prune, with a FILE that holds what is",
+			formatCount(len(left), "definition"), path, stripControlChars(strings.Join(left, ", ")), path)
 	}
 	return nil
 }

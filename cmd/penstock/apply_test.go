@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestFoldersOfTheSameNameInDifferentRepositoriesAreDifferentSources(t *testing.T) {
+func TestDefaultSourceName_DistinguishesRepositories(t *testing.T) {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("needs git")
 	}
@@ -16,12 +16,12 @@ func TestFoldersOfTheSameNameInDifferentRepositoriesAreDifferentSources(t *testi
 		if err := os.Mkdir(filepath.Join(dir, "penstock"), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		git(dir, "init", "--quiet")
+		gitOutput(dir, "init", "--quiet")
 		if origin != "" {
-			git(dir, "remote", "add", "origin", origin)
+			gitOutput(dir, "remote", "add", "origin", origin)
 		}
 		t.Chdir(dir)
-		return sourceOf([]string{"penstock/"})
+		return defaultSourceName([]string{"penstock/"})
 	}
 	for _, origin := range []string{"https://ana:secret@git.acme.example/team/shop.git", "git@git.acme.example:team/shop", "ssh://git@git.acme.example:22/team/shop.git"} {
 		if got := name(origin); got != "git.acme.example/team/shop:penstock" {
@@ -32,7 +32,7 @@ func TestFoldersOfTheSameNameInDifferentRepositoriesAreDifferentSources(t *testi
 		t.Errorf("two repositories without an origin are %q and %q", one, two)
 	}
 	t.Chdir(t.TempDir())
-	if got := sourceOf([]string{"penstock"}); !filepath.IsAbs(got) {
+	if got := defaultSourceName([]string{"penstock"}); !filepath.IsAbs(got) {
 		t.Errorf("a folder outside of any repository is %q", got)
 	}
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// decisionLife is how long a decision may be on its way before it must not
-// count any more. People decide on what they see now.
-const decisionLife = 5 * time.Minute
+// decisionTTL is how long a decision stays valid in transit. It is short because
+// users decide based on the current state of the run.
+const decisionTTL = 5 * time.Minute
 
 func (a *app) approveCommand() *cobra.Command {
 	return a.decideCommand(events.Approve, &cobra.Command{
@@ -45,7 +45,8 @@ func (a *app) requestChangesCommand() *cobra.Command {
 	})
 }
 
-// decideCommand completes a command that decides on the content of an approval.
+// decideCommand adds the help, flags and handler shared by the commands that vote on
+// an approval's content.
 func (a *app) decideCommand(decision string, cmd *cobra.Command) *cobra.Command {
 	d := events.Decide{Decision: decision}
 	var yes bool
@@ -59,19 +60,19 @@ results only the length is shown; penstock get RUN -o json shows everything.
 Without RUN it takes the run that waits for you; if there are several, it asks
 or lists them. STATE is needed only if several approvals are open. The exit code
 is 4 if you may not decide; the message says why.`
-	cmd.ValidArgsFunction = a.complete(completeRuns, completeApprovals)
+	cmd.ValidArgsFunction = a.completeArgs(completeRuns, completeApprovals)
 	cmd.RunE = func(cmd *cobra.Command, arg []string) error {
 		if len(arg) > 0 {
 			d.Run, d.State = arg[0], strings.Join(arg[1:], "")
 		}
 		if notBefore != "" {
-			from, err := a.later(notBefore)
+			from, err := a.parseFutureTime(notBefore)
 			if err != nil {
 				return err
 			}
 			d.Decision, d.NotBefore = events.Defer, from
 		}
-		return a.decide(cmd.Context(), d, yes)
+		return a.reviewAndDecide(cmd.Context(), d, yes)
 	}
 	f := cmd.Flags()
 	f.StringVarP(&d.Comment, "comment", "m", "", "`TEXT` for the record")
@@ -84,7 +85,7 @@ is 4 if you may not decide; the message says why.`
 }
 
 func (a *app) withdrawCommand() *cobra.Command {
-	return a.wordCommand(&events.Decide{Decision: events.Withdraw}, &cobra.Command{
+	return a.approvalActionCommand(&events.Decide{Decision: events.Withdraw}, &cobra.Command{
 		Use:   "withdraw RUN [STATE]",
 		Short: "Withdraw your decision on an open approval",
 		Long: `Removes your latest decision on an approval, as if you had not decided. An
@@ -94,7 +95,7 @@ approval that is complete cannot be changed.`,
 }
 
 func (a *app) escalateCommand() *cobra.Command {
-	return a.wordCommand(&events.Decide{Decision: events.Escalate}, &cobra.Command{
+	return a.approvalActionCommand(&events.Decide{Decision: events.Escalate}, &cobra.Command{
 		Use:   "escalate RUN [STATE]",
 		Short: "Notify the next role about a waiting approval now",
 		Long: `Notifies the role in remind.escalate.to immediately instead of after the
@@ -105,7 +106,7 @@ configured time. This does not change who may approve.`,
 
 func (a *app) delegateCommand() *cobra.Command {
 	d := &events.Decide{Decision: events.Delegate}
-	cmd := a.wordCommand(d, &cobra.Command{
+	cmd := a.approvalActionCommand(d, &cobra.Command{
 		Use:   "delegate RUN [STATE] --to USER",
 		Short: "Let another person decide on an approval for you",
 		Long: `Another person decides on this approval with your roles; your own vote no longer
@@ -118,7 +119,7 @@ not decide, such as an author of the change.`,
 }
 
 func (a *app) authorsCommand() *cobra.Command {
-	return a.wordCommand(&events.Decide{Decision: events.NameAuthors}, &cobra.Command{
+	return a.approvalActionCommand(&events.Decide{Decision: events.NameAuthors}, &cobra.Command{
 		Use:   "authors RUN USER...",
 		Short: "Name the authors of a change if no build can find them",
 		Long: `Names the authors of a change if penstock why says that they are unknown, or
@@ -127,15 +128,15 @@ for people without an account. This needs the permission run.authors and is
 recorded. You count as an author too, so somebody else must approve.`,
 		Example:           `  penstock authors k3f9 ana git:ben@acme.example --comment "the history was written anew"`,
 		Args:              cobra.MinimumNArgs(2),
-		ValidArgsFunction: a.complete(completeRuns),
+		ValidArgsFunction: a.completeArgs(completeRuns),
 	})
 }
 
-// wordCommand completes a command for what is said of an approval and is not
-// about its content.
-func (a *app) wordCommand(d *events.Decide, cmd *cobra.Command) *cobra.Command {
+// approvalActionCommand adds the flags and handler shared by the commands that act
+// on an approval without voting on its content, such as withdraw and delegate.
+func (a *app) approvalActionCommand(d *events.Decide, cmd *cobra.Command) *cobra.Command {
 	if cmd.ValidArgsFunction == nil {
-		cmd.ValidArgsFunction = a.complete(completeRuns, completeApprovals)
+		cmd.ValidArgsFunction = a.completeArgs(completeRuns, completeApprovals)
 	}
 	cmd.RunE = func(cmd *cobra.Command, arg []string) error {
 		if d.Run = arg[0]; d.Decision == events.NameAuthors {
@@ -146,37 +147,38 @@ func (a *app) wordCommand(d *events.Decide, cmd *cobra.Command) *cobra.Command {
 		if d.Decision == events.Delegate && d.To == "" {
 			return usagef("name the person who decides: --to USER")
 		}
-		if _, err := a.approvalFor(cmd.Context(), d); err != nil {
+		if _, err := a.resolveApproval(cmd.Context(), d); err != nil {
 			return err
 		}
-		return a.send(cmd.Context(), *d)
+		return a.sendDecision(cmd.Context(), *d)
 	}
 	cmd.Flags().StringVarP(&d.Comment, "comment", "m", "", "`TEXT` for the record")
 	return cmd
 }
 
-// approvalFor finds the approval that a decision is about.
-func (a *app) approvalFor(ctx context.Context, d *events.Decide) (open events.WaitReason, err error) {
+// resolveApproval finds the open approval that d refers to and fills in d's full run
+// ID and state.
+func (a *app) resolveApproval(ctx context.Context, d *events.Decide) (open events.WaitReason, err error) {
 	why, err := fetch[events.WhyView](ctx, a, events.VerbWhy, events.GetRun{Run: d.Run})
 	if err == nil {
-		open, err = openApproval(why, d.State)
+		open, err = selectOpenApproval(why, d.State)
 	}
 	d.Run, d.State = why.Run.ID, open.State
 	return open, err
 }
 
-// send sends a decision and says what came of it.
-func (a *app) send(ctx context.Context, d events.Decide) error {
-	d.ID, d.Via, d.NotAfter = commandID(), "cli", a.now().Add(decisionLife).UTC()
-	answer, err := a.ask(ctx, events.VerbDecide, d, nil)
+// sendDecision submits a decision and prints the result.
+func (a *app) sendDecision(ctx context.Context, d events.Decide) error {
+	d.ID, d.Via, d.NotAfter = newCommandID(), "cli", a.now().Add(decisionTTL).UTC()
+	answer, err := a.sendRequest(ctx, events.VerbDecide, d, nil)
 	if err != nil {
-		return decideHint(err, d)
+		return withDecisionHint(err, d)
 	}
-	return a.decided(ctx, d, answer)
+	return a.printDecisionResult(ctx, d, answer)
 }
 
-// later reads a time, or how far it is from now.
-func (a *app) later(s string) (time.Time, error) {
+// parseFutureTime parses a timestamp or a duration from now.
+func (a *app) parseFutureTime(s string) (time.Time, error) {
 	if t, err := events.ParseTime(s); err == nil {
 		return t.UTC(), nil
 	}
@@ -187,21 +189,20 @@ func (a *app) later(s string) (time.Time, error) {
 	return a.now().Add(d.D()).UTC().Truncate(time.Second), nil
 }
 
-func (a *app) decide(ctx context.Context, d events.Decide, yes bool) error {
+func (a *app) reviewAndDecide(ctx context.Context, d events.Decide, yes bool) error {
 	if d.Run == "" {
-		run, err := a.pending(ctx, decisionVerb(d.Decision))
+		run, err := a.selectPendingRun(ctx, decisionCommandName(d.Decision))
 		if err != nil {
 			return err
 		}
 		d.Run = run
 	}
-	open, err := a.approvalFor(ctx, &d)
+	open, err := a.resolveApproval(ctx, &d)
 	if err != nil {
 		return err
 	}
-	// What is shown is read after the digest that the decision names: when
-	// something changes in between, the digest is the older one, and the
-	// decision is refused.
+	// Fetch the run after the content digest. If the content changes in between, the
+	// decision carries the older digest and the server does not accept it.
 	run, err := fetch[events.RunView](ctx, a, events.VerbGet, events.GetRun{Run: d.Run})
 	if err != nil {
 		return err
@@ -210,27 +211,28 @@ func (a *app) decide(ctx context.Context, d events.Decide, yes bool) error {
 	if !shown {
 		d.Content = open.Content
 	}
-	comes, _ := fetch[events.Changes](ctx, a, events.VerbChanges, events.AskChanges{Run: d.Run}) // a server of before does not know
-	a.showApproval(run, open, comes.Changes)
-	if !yes && !shown && a.attended {
-		if err := a.confirm(ctx, decisionVerb(d.Decision), "nothing was sent"); err != nil {
+	incoming, _ := fetch[events.Changes](ctx, a, events.VerbChanges, events.AskChanges{Run: d.Run}) // older servers do not support this request
+	a.printApprovalSummary(run, open, incoming.Changes)
+	if !yes && !shown && a.interactive {
+		if err := a.confirm(ctx, decisionCommandName(d.Decision), "nothing was sent"); err != nil {
 			return err
 		}
 	}
-	return a.send(ctx, d)
+	return a.sendDecision(ctx, d)
 }
 
-// decisionVerb is the command that makes a decision.
-func decisionVerb(decision string) string {
+// decisionCommandName returns the name of the CLI command that makes a decision.
+func decisionCommandName(decision string) string {
 	return map[string]string{events.Approve: "approve", events.Defer: "approve", events.Reject: "reject", events.RequestChanges: "request-changes",
 		events.Withdraw: "withdraw", events.Delegate: "delegate", events.Escalate: "escalate", events.NameAuthors: "authors"}[decision]
 }
 
-// madeText is a decision that was made, in words.
-func madeText(d events.Decide) string {
+// describeSubmittedDecision returns the start of the confirmation line for a
+// decision. The approval's state follows it.
+func describeSubmittedDecision(d events.Decide) string {
 	switch d.Decision {
 	case events.Defer:
-		return "approved from " + stamp(d.NotBefore) + " on:"
+		return "approved from " + formatTime(d.NotBefore) + " on:"
 	case events.RequestChanges:
 		return "requested changes to"
 	case events.Delegate:
@@ -241,8 +243,9 @@ func madeText(d events.Decide) string {
 	return d.Decision
 }
 
-// openApproval picks the approval that is meant.
-func openApproval(why events.WhyView, state string) (events.WaitReason, error) {
+// selectOpenApproval returns the open approval in state, or the only open approval
+// if state is empty.
+func selectOpenApproval(why events.WhyView, state string) (events.WaitReason, error) {
 	open := slices.DeleteFunc(slices.Clone(why.Waiting), func(r events.WaitReason) bool { return r.What != "approval" })
 	var names []string
 	for _, r := range open {
@@ -254,82 +257,84 @@ func openApproval(why events.WhyView, state string) (events.WaitReason, error) {
 	run := why.Run
 	switch {
 	case run.Status == "done":
-		return events.WaitReason{}, (&failure{exit: exitFailed, code: events.CodeConflict,
+		return events.WaitReason{}, (&failure{exitCode: exitFailed, code: events.CodeConflict,
 			message: fmt.Sprintf("run %s has ended (%s); no decision is open", run.ID, run.Outcome)}).withHint("penstock why %s", run.ID)
 	case len(open) == 0:
-		return events.WaitReason{}, (&failure{exit: exitFailed, code: events.CodeConflict,
+		return events.WaitReason{}, (&failure{exitCode: exitFailed, code: events.CodeConflict,
 			message: fmt.Sprintf("run %s waits for no approval; it is in %s", run.ID, run.State)}).withHint("penstock why %s", run.ID)
 	case state == "":
 		return events.WaitReason{}, usagef("run %s waits for %d approvals; name one of: %s", run.ID, len(open), strings.Join(names, ", "))
 	}
-	return events.WaitReason{}, &failure{exit: exitNotFound, code: events.CodeNotFound,
+	return events.WaitReason{}, &failure{exitCode: exitNotFound, code: events.CodeNotFound,
 		message: fmt.Sprintf("run %s waits for no approval in %q, but in: %s", run.ID, state, strings.Join(names, ", "))}
 }
 
-// showApproval says on stderr what the decision is about.
-func (a *app) showApproval(run events.RunView, r events.WaitReason, changes []events.ChangeView) {
+// printApprovalSummary prints the content under review to stderr.
+func (a *app) printApprovalSummary(run events.RunView, r events.WaitReason, changes []events.ChangeView) {
 	shown := []string{"Run", run.ID, "Title", run.Title, "Workflow", run.Workflow, "Approval", r.State,
 		"Requested", run.RequestedBy, "Reason", run.Reason, "Authors", strings.Join(run.Authors, ", ")}
-	shown = append(shown, pairs("inputs.", run.Inputs, whole)...)
+	shown = append(shown, flattenToPairs("inputs.", run.Inputs, formatFullValue)...)
 	for _, step := range run.Path {
-		shown = append(shown, pairs(step.State+".", step.Outputs, brief)...)
+		shown = append(shown, flattenToPairs(step.State+".", step.Outputs, formatValueSummary)...)
 	}
 	for _, c := range changes {
-		shown = append(shown, changeFields(c)...)
+		shown = append(shown, commitChangeFields(c)...)
 	}
 	for _, warning := range r.Warnings {
 		shown = append(shown, "Warning", warning)
 	}
-	fields(a.stderr, "", append(shown, "Rule", r.Rule, "Have", strings.Join(r.Have, "; "),
-		"Missing", strings.Join(r.Missing, "; "), "Until", a.moment(r.Until, "left"), "Content", r.Content)...)
+	printFields(a.stderr, "", append(shown, "Rule", r.Rule, "Have", strings.Join(r.Have, "; "),
+		"Missing", strings.Join(r.Missing, "; "), "Until", a.formatRelativeTime(r.Until, "left"), "Content", r.Content)...)
 }
 
-// maxCommits is how many commits an approval shows.
+// maxCommits is the maximum number of commits in an approval summary.
 const maxCommits = 20
 
-// changeFields says which commits come to an environment.
-func changeFields(c events.ChangeView) []string {
+// commitChangeFields returns label-value pairs for the commits that a deployment
+// adds to or removes from an environment.
+func commitChangeFields(c events.ChangeView) []string {
 	if c.Commit == "" || c.Deployed == "" {
 		return nil
 	}
-	text := commit(c.Commit) + " instead of " + commit(c.Deployed)
+	text := shortCommit(c.Commit) + " instead of " + shortCommit(c.Deployed)
 	switch {
 	case c.Back && c.Total > 0:
-		text += ", which takes away " + count(c.Total, "commit")
+		text += ", which takes away " + formatCount(c.Total, "commit")
 	case c.Back:
 		text += ", which is newer"
 	case c.Total > 0:
-		text += ", " + count(c.Total, "commit")
+		text += ", " + formatCount(c.Total, "commit")
 	}
 	if c.Note != "" {
 		text += "; " + c.Note
 	}
 	shown := []string{c.Environment + " gets", text}
 	for _, e := range c.Commits[:min(len(c.Commits), maxCommits)] {
-		shown = append(shown, "  "+commit(e.Commit), e.Subject+" ("+e.Author+")")
+		shown = append(shown, "  "+shortCommit(e.Commit), e.Subject+" ("+e.Author+")")
 	}
 	return shown
 }
 
-func decideHint(err error, d events.Decide) error {
+func withDecisionHint(err error, d events.Decide) error {
 	f := asFailure(context.Background(), err)
 	if f.hint != "" {
 		return f
 	}
-	switch f.exit {
+	switch f.exitCode {
 	case exitDenied:
-		return f.withHint("who can decide: penstock why %s\nwith another credential: penstock %s %s %s --credential FILE", d.Run, decisionVerb(d.Decision), d.Run, d.State)
+		return f.withHint("who can decide: penstock why %s\nwith another credential: penstock %s %s %s --credential FILE", d.Run, decisionCommandName(d.Decision), d.Run, d.State)
 	case exitFailed:
 		return f.withHint("penstock why %s", d.Run)
 	}
 	return f
 }
 
-// decided says what came of an accepted decision. The run may have gone on
-// since; when it cannot be asked, the decision stands all the same.
-func (a *app) decided(ctx context.Context, d events.Decide, answer events.Answer) error {
+// printDecisionResult prints an accepted decision and the run's current status. A
+// failure to fetch the status is not an error, because the decision is already
+// recorded.
+func (a *app) printDecisionResult(ctx context.Context, d events.Decide, answer events.Answer) error {
 	var why events.WhyView
-	_, err := a.ask(ctx, events.VerbWhy, events.GetRun{Run: d.Run}, &why)
+	_, err := a.sendRequest(ctx, events.VerbWhy, events.GetRun{Run: d.Run}, &why)
 	if a.output == "json" {
 		out := map[string]any{"decision": d.Decision, "run": d.Run, "state": d.State, "record": answer.Record, "status": answer.Status}
 		if err == nil {
@@ -337,9 +342,9 @@ func (a *app) decided(ctx context.Context, d events.Decide, answer events.Answer
 		}
 		return a.printJSON(out)
 	}
-	fmt.Fprintf(a.stdout, "%s %s of %s (record %d)\n", paint(a.stdout, d.Decision, oneLine(madeText(d))), oneLine(d.State), oneLine(d.Run), answer.Record)
+	fmt.Fprintf(a.stdout, "%s %s of %s (record %d)\n", colorize(a.stdout, d.Decision, oneLine(describeSubmittedDecision(d))), oneLine(d.State), oneLine(d.Run), answer.Record)
 	if err != nil {
-		a.note("penstock why %s shows what is still missing", d.Run)
+		a.printNote("penstock why %s shows what is still missing", d.Run)
 		return nil
 	}
 	for _, r := range why.Waiting {
@@ -356,16 +361,16 @@ func (a *app) decided(ctx context.Context, d events.Decide, answer events.Answer
 	return nil
 }
 
-// pendingLimit is how many runs that wait for the person are looked at.
-const pendingLimit = 50
+// maxPendingRuns is the number of waiting runs that selectPendingRun checks.
+const maxPendingRuns = 50
 
-// pending gives the run that waits for the person who asks: the only one, or
-// the one that the person chooses on a terminal.
-func (a *app) pending(ctx context.Context, verb string) (string, error) {
+// selectPendingRun returns the ID of the run that is waiting for the current user.
+// If there are several, it prompts for one on a terminal.
+func (a *app) selectPendingRun(ctx context.Context, verb string) (string, error) {
 	var waiting []events.RunView
-	for q := (events.ListRuns{Status: "waiting", Mine: true, Limit: pendingLimit}); len(waiting) < pendingLimit; {
+	for q := (events.ListRuns{Status: "waiting", Mine: true, Limit: maxPendingRuns}); len(waiting) < maxPendingRuns; {
 		var page events.RunList
-		if _, err := a.ask(ctx, events.VerbList, q, &page); err != nil {
+		if _, err := a.sendRequest(ctx, events.VerbList, q, &page); err != nil {
 			return "", err
 		}
 		waiting = append(waiting, page.Runs...)
@@ -377,7 +382,7 @@ func (a *app) pending(ctx context.Context, verb string) (string, error) {
 	me := a.cred.Name
 	for _, run := range waiting {
 		var why events.WhyView
-		if _, err := a.ask(ctx, events.VerbWhy, events.GetRun{Run: run.ID}, &why); err != nil {
+		if _, err := a.sendRequest(ctx, events.VerbWhy, events.GetRun{Run: run.ID}, &why); err != nil {
 			return "", err
 		}
 		me = cmp.Or(why.You, me)
@@ -387,29 +392,29 @@ func (a *app) pending(ctx context.Context, verb string) (string, error) {
 	}
 	switch {
 	case len(mine) == 0:
-		return "", (&failure{exit: exitNotFound, code: events.CodeNotFound,
+		return "", (&failure{exitCode: exitNotFound, code: events.CodeNotFound,
 			message: fmt.Sprintf("no approval waits for %s", me)}).withHint("what waits for others: penstock runs --status waiting")
 	case len(mine) == 1:
 		return mine[0].ID, nil
 	}
-	t := table{head: []string{"", "RUN", "WORKFLOW", "AGE", "TITLE"}}
+	t := table{header: []string{"", "RUN", "WORKFLOW", "AGE", "TITLE"}}
 	for i, r := range mine {
-		t.add(fmt.Sprint(i+1), r.ID, r.Workflow, short(a.now().Sub(r.StartedAt)), r.Title)
+		t.addRow(fmt.Sprint(i+1), r.ID, r.Workflow, formatDuration(a.now().Sub(r.StartedAt)), r.Title)
 	}
 	t.print(a.stderr, "")
-	if !a.attended {
+	if !a.interactive {
 		return "", usagef("%d approvals wait for %s; name the run", len(mine), me).withHint("penstock %s %s", verb, mine[0].ID)
 	}
-	i, err := a.choose(ctx, verb+" which", len(mine), "nothing was sent")
+	i, err := a.promptForIndex(ctx, verb+" which", len(mine), "nothing was sent")
 	if err != nil {
 		return "", err
 	}
 	return mine[i-1].ID, nil
 }
 
-// canDecide reports whether an approval waits for a person. Who belongs to a
-// group is known to the server alone, so that everybody may try whom the
-// approval does not exclude by name.
+// canDecide reports whether the named user may be eligible to decide on an approval.
+// Only the server knows group membership, so if a group is eligible, so is every
+// user who is not excluded by name.
 func canDecide(r events.WaitReason, name string) bool {
 	if slices.Contains(r.Can, name) {
 		return true

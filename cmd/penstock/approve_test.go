@@ -10,27 +10,28 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func whyApproval(missing ...string) events.WhyView {
-	return events.WhyView{Run: waitingRun(), Short: "waits for an approval", Waiting: []events.WaitReason{approvalReason(missing...)}}
+func whyPendingApproval(missing ...string) events.WhyView {
+	return events.WhyView{Run: waitingRun(), Short: "waits for an approval", Waiting: []events.WaitReason{approvalWaitReason(missing...)}}
 }
 
-// fakeRun is a fake whose run waits for an approval.
-func fakeRun(t *testing.T) *fake {
-	f := newFake(t)
-	f.gives(events.VerbGet, waitingRun())
+// newFakeWithWaitingRun returns a fake engine with a run that is waiting for
+// approval.
+func newFakeWithWaitingRun(t *testing.T) *fakeEngine {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbGet, waitingRun())
 	return f
 }
 
-func TestApprovalIsBoundToWhatIsShown(t *testing.T) {
-	f := fakeRun(t)
-	short := whyApproval("1 release-manager") // an answer to run.why has the run without its inputs
+func TestApprove_BindsToShownContent(t *testing.T) {
+	f := newFakeWithWaitingRun(t)
+	short := whyPendingApproval("1 release-manager") // a run.why response omits the run's inputs
 	short.Run.Inputs, short.Run.Path = nil, nil
-	f.gives(events.VerbWhy, short, events.WhyView{Run: doneRun("succeeded")})
-	f.gives(events.VerbDecide, nil)
+	f.stubResults(events.VerbWhy, short, events.WhyView{Run: doneRun("succeeded")})
+	f.stubResults(events.VerbDecide, nil)
 	args := []string{"approve", "k3f9", "--comment", "looks good"}
-	golden(t, "approve", args, penstock(t, args...))
-	d := asked[events.Decide](f, events.VerbDecide)
-	if d.Run != runID || d.State != "approve" || d.Decision != events.Approve || d.Content != approvalReason().Content || d.Via != "cli" || d.Comment != "looks good" {
+	checkGolden(t, "approve", args, runCLI(t, args...))
+	d := lastRequest[events.Decide](f, events.VerbDecide)
+	if d.Run != runID || d.State != "approve" || d.Decision != events.Approve || d.Content != approvalWaitReason().Content || d.Via != "cli" || d.Comment != "looks good" {
 		t.Errorf("sent %+v", d)
 	}
 	if life := d.NotAfter.Sub(now); life <= 0 || life > 15*time.Minute || len(d.ID) != 36 {
@@ -38,13 +39,13 @@ func TestApprovalIsBoundToWhatIsShown(t *testing.T) {
 	}
 }
 
-func TestApprovalShowsTheCommitsThatComeWithIt(t *testing.T) {
-	f := fakeRun(t)
-	f.gives(events.VerbWhy, whyApproval("1 release-manager"))
-	f.gives(events.VerbDecide, nil)
-	f.gives(events.VerbChanges, events.Changes{Changes: []events.ChangeView{{Environment: "production", Deployed: "8d1c0b2", Commit: "4f3f3a4", Total: 1, Complete: true,
+func TestApprove_ShowsIncomingCommits(t *testing.T) {
+	f := newFakeWithWaitingRun(t)
+	f.stubResults(events.VerbWhy, whyPendingApproval("1 release-manager"))
+	f.stubResults(events.VerbDecide, nil)
+	f.stubResults(events.VerbChanges, events.Changes{Changes: []events.ChangeView{{Environment: "production", Deployed: "8d1c0b2", Commit: "4f3f3a4", Total: 1, Complete: true,
 		Commits: []events.Commit{{Commit: "4f3f3a4", Subject: "Round \x1b[31mtotals", Author: "ana"}}}}})
-	got := penstock(t, "approve", runID, "--yes")
+	got := runCLI(t, "approve", runID, "--yes")
 	for _, want := range []string{"4f3f3a4 instead of 8d1c0b2, 1 commit\n", "totals (ana)\n"} {
 		if !strings.Contains(got.stderr, want) || strings.Contains(got.stderr, "\x1b[31m") {
 			t.Errorf("it does not say %q:\n%s", want, got.stderr)
@@ -52,39 +53,39 @@ func TestApprovalShowsTheCommitsThatComeWithIt(t *testing.T) {
 	}
 }
 
-func TestApprovalSaysWhatIsStillMissing(t *testing.T) {
-	f := fakeRun(t)
-	f.gives(events.VerbWhy, whyApproval("2 release-managers"), whyApproval("1 release-manager"))
-	f.gives(events.VerbDecide, nil)
-	got := penstock(t, "approve", runID, "approve", "--yes")
+func TestApprove_ShowsMissingApprovals(t *testing.T) {
+	f := newFakeWithWaitingRun(t)
+	f.stubResults(events.VerbWhy, whyPendingApproval("2 release-managers"), whyPendingApproval("1 release-manager"))
+	f.stubResults(events.VerbDecide, nil)
+	got := runCLI(t, "approve", runID, "approve", "--yes")
 	if got.code != 0 || !strings.Contains(got.out, "still missing: 1 release-manager\n") {
 		t.Errorf("exit %d\n%s", got.code, got.out)
 	}
 }
 
-func TestDecisionOnGivenContentIsSentAsGiven(t *testing.T) {
-	f := fakeRun(t)
-	f.gives(events.VerbWhy, whyApproval("1 release-manager"))
-	f.refuses(events.VerbDecide, events.CodeConflict, "what is approved has changed since it was shown")
-	got := penstock(t, "reject", runID, "--content", "sha256:old")
-	if d := asked[events.Decide](f, events.VerbDecide); got.code != exitFailed || d.Content != "sha256:old" || d.Decision != events.Reject {
+func TestReject_SendsGivenContentDigest(t *testing.T) {
+	f := newFakeWithWaitingRun(t)
+	f.stubResults(events.VerbWhy, whyPendingApproval("1 release-manager"))
+	f.stubError(events.VerbDecide, events.CodeConflict, "what is approved has changed since it was shown")
+	got := runCLI(t, "reject", runID, "--content", "sha256:old")
+	if d := lastRequest[events.Decide](f, events.VerbDecide); got.code != exitFailed || d.Content != "sha256:old" || d.Decision != events.Reject {
 		t.Errorf("exit %d, sent %+v\n%s", got.code, d, got.stderr)
 	}
 }
 
-func TestApprovalOfTheWrongPersonExitsWith4(t *testing.T) {
-	f := fakeRun(t)
-	f.gives(events.VerbWhy, whyApproval("1 release-manager"))
-	f.refuses(events.VerbDecide, events.CodeDenied, "ana is an author of the change")
+func TestApprove_DeniedExitsWith4(t *testing.T) {
+	f := newFakeWithWaitingRun(t)
+	f.stubResults(events.VerbWhy, whyPendingApproval("1 release-manager"))
+	f.stubError(events.VerbDecide, events.CodeDenied, "ana is an author of the change")
 	args := []string{"approve", "k3f9"}
-	golden(t, "approve-denied", args, penstock(t, args...))
+	checkGolden(t, "approve-denied", args, runCLI(t, args...))
 }
 
-func TestThereMustBeSomethingToDecide(t *testing.T) {
-	f := newFake(t)
-	second := approvalReason()
+func TestApprove_NoMatchingApproval(t *testing.T) {
+	f := newFakeEngine(t)
+	second := approvalWaitReason()
 	second.State = "judge"
-	both := events.WhyView{Run: waitingRun(), Waiting: []events.WaitReason{approvalReason(), second}}
+	both := events.WhyView{Run: waitingRun(), Waiting: []events.WaitReason{approvalWaitReason(), second}}
 	running := events.WhyView{Run: events.RunView{ID: runID, Status: "running", State: "build"}}
 	for _, c := range []struct {
 		why  events.WhyView
@@ -97,19 +98,19 @@ func TestThereMustBeSomethingToDecide(t *testing.T) {
 		{both, nil, exitUsage, "name one of: approve, judge"},
 		{both, []string{"nope"}, exitNotFound, `no approval in "nope", but in: approve, judge`},
 	} {
-		f.gives(events.VerbWhy, c.why)
-		got := penstock(t, append([]string{"approve", runID}, c.args...)...)
+		f.stubResults(events.VerbWhy, c.why)
+		got := runCLI(t, append([]string{"approve", runID}, c.args...)...)
 		if got.code != c.code || !strings.Contains(got.stderr, c.want) {
 			t.Errorf("want exit %d with %q, got %d\n%s", c.code, c.want, got.code, got.stderr)
 		}
 	}
-	if len(f.asks[events.VerbDecide]) > 0 {
+	if len(f.requests[events.VerbDecide]) > 0 {
 		t.Error("a decision was sent")
 	}
 }
 
-func TestEveryDecisionIsSentAsItWasMeant(t *testing.T) {
-	content := approvalReason().Content
+func TestDecisionCommands_SendExpectedRequest(t *testing.T) {
+	content := approvalWaitReason().Content
 	for _, c := range []struct {
 		args []string
 		want events.Decide
@@ -123,12 +124,12 @@ func TestEveryDecisionIsSentAsItWasMeant(t *testing.T) {
 		{[]string{"delegate", "k3f9", "--to", "li", "-m", "away"}, events.Decide{Decision: events.Delegate, To: "li", Comment: "away"}, "left to li: approve"},
 		{[]string{"escalate", "k3f9"}, events.Decide{Decision: events.Escalate}, "escalated approve"},
 	} {
-		f := newFake(t)
-		f.gives(events.VerbWhy, events.WhyView{Run: waitingRun(), Waiting: waitingRun().Waiting})
-		f.gives(events.VerbGet, waitingRun())
-		f.gives(events.VerbDecide, nil)
-		got := penstock(t, c.args...)
-		d := asked[events.Decide](f, events.VerbDecide)
+		f := newFakeEngine(t)
+		f.stubResults(events.VerbWhy, events.WhyView{Run: waitingRun(), Waiting: waitingRun().Waiting})
+		f.stubResults(events.VerbGet, waitingRun())
+		f.stubResults(events.VerbDecide, nil)
+		got := runCLI(t, c.args...)
+		d := lastRequest[events.Decide](f, events.VerbDecide)
 		if got.code != 0 || !strings.HasPrefix(got.out, c.out) {
 			t.Errorf("%q: exit %d, %q, %s", c.args, got.code, got.out, got.stderr)
 		}
@@ -138,7 +139,7 @@ func TestEveryDecisionIsSentAsItWasMeant(t *testing.T) {
 		}
 	}
 	for _, bad := range [][]string{{"delegate", "k3f9"}, {"approve", "k3f9", "--not-before", "soon"}, {"withdraw"}} {
-		if got := penstock(t, bad...); got.code != exitUsage {
+		if got := runCLI(t, bad...); got.code != exitUsage {
 			t.Errorf("%q: exit %d, %s", bad, got.code, got.stderr)
 		}
 	}

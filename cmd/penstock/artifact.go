@@ -24,7 +24,7 @@ shortens it.`,
 		Example: `  penstock artifact sha256:98a0d532ec12… --out shop
   penstock get k3f9 -o json | jq -r '.path[0].outputs.sbom' | xargs penstock artifact | jq .components`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			if out == "" && terminal(a.stdout) {
+			if out == "" && isTerminal(a.stdout) {
 				return usagef("artifact: stdout is a terminal, and the artifact may be binary").withHint("name a file with --out, or pipe it")
 			}
 			if out == "" && a.output == "json" {
@@ -33,15 +33,15 @@ shortens it.`,
 			if events.ArtifactDigest(arg[0]) != arg[0] {
 				return usagef("artifact: %s is an image, and images are in their registries", arg[0]).withHint("docker pull %s", arg[0])
 			}
-			if err := mayWrite(out, force); err != nil {
+			if err := checkNoOverwrite(out, force); err != nil {
 				return err
 			}
-			err := a.artifact(cmd, arg[0], out)
+			err := a.downloadArtifact(cmd, arg[0], out)
 			if err == nil {
 				return nil
 			}
 			f := asFailure(cmd.Context(), err)
-			if f.exit == exitUsage {
+			if f.exitCode == exitUsage {
 				f.hint = "penstock get RUN -o json shows whole digests"
 			}
 			return f
@@ -53,10 +53,10 @@ shortens it.`,
 	return cmd
 }
 
-// artifact writes an artifact to a file, or to stdout where none is named. A
-// file that does not match the digest is removed again.
-func (a *app) artifact(cmd *cobra.Command, digest, path string) error {
-	if err := a.connect(cmd.Context()); err != nil { // before the file is emptied
+// downloadArtifact writes an downloadArtifact to path, or to stdout if path is empty. It
+// removes the file if the content does not match the digest.
+func (a *app) downloadArtifact(cmd *cobra.Command, digest, path string) error {
+	if err := a.connect(cmd.Context()); err != nil { // connect before truncating the file
 		return err
 	}
 	to := a.stdout
@@ -78,14 +78,14 @@ func (a *app) artifact(cmd *cobra.Command, digest, path string) error {
 	if path == "" {
 		return nil
 	}
-	return show(a, map[string]any{"digest": digest, "size": size, "file": path}, func(map[string]any) { a.note("wrote %d bytes to %s", size, path) })
+	return printResult(a, map[string]any{"digest": digest, "size": size, "file": path}, func(map[string]any) { a.printNote("wrote %d bytes to %s", size, path) })
 }
 
 func (a *app) copyArtifact(cmd *cobra.Command, digest string, to io.Writer) (size uint64, err error) {
 	h := sha256.New()
 	for after := uint64(0); ; {
 		var part events.ArtifactPart
-		if _, err := a.ask(cmd.Context(), events.VerbArtifact, events.ReadArtifact{Digest: digest, After: after}, &part); err != nil {
+		if _, err := a.sendRequest(cmd.Context(), events.VerbArtifact, events.ReadArtifact{Digest: digest, After: after}, &part); err != nil {
 			return size, err
 		}
 		if _, err := io.MultiWriter(to, h).Write(part.Data); err != nil {

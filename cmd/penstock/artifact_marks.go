@@ -25,12 +25,12 @@ penstock history shows.`,
 			if strings.TrimSpace(req.Reason) == "" {
 				return usagef("penstock artifact mark needs a reason").withHint("%s", cmd.UseLine())
 			}
-			req.ID, req.Artifact = commandID(), arg[0]
-			answer, err := a.ask(cmd.Context(), events.VerbArtifactMark, req, nil)
+			req.ID, req.Artifact = newCommandID(), arg[0]
+			answer, err := a.sendRequest(cmd.Context(), events.VerbArtifactMark, req, nil)
 			if err != nil {
 				return err
 			}
-			return a.showDone("artifact", req.Artifact, answer, "marked "+digest(req.Artifact)+" as bad")
+			return a.printConfirmation("artifact", req.Artifact, answer, "marked "+shortDigest(req.Artifact)+" as bad")
 		},
 	}
 	cmd.Flags().StringVarP(&req.Reason, "reason", "m", "", "`TEXT` shown to everyone who tries to deploy it")
@@ -39,19 +39,19 @@ penstock history shows.`,
 
 func (a *app) unmarkCommand() *cobra.Command {
 	var req events.UnmarkArtifact
-	return reasoned(&cobra.Command{
+	return withReasonFlag(&cobra.Command{
 		Use:   "unmark DIGEST",
 		Short: "Clear the mark on an artifact",
 		Long: `Clears the marks on an artifact, so that it can be deployed again. You need the
 permission environment.hold for the environments that a mark covers.`,
 		Example: `  penstock artifact unmark sha256:98a0d532ec12 --reason "the database was at fault"`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			req.ID, req.Artifact = commandID(), arg[0]
-			answer, err := a.ask(cmd.Context(), events.VerbArtifactUnmark, req, nil)
+			req.ID, req.Artifact = newCommandID(), arg[0]
+			answer, err := a.sendRequest(cmd.Context(), events.VerbArtifactUnmark, req, nil)
 			if err != nil {
 				return err
 			}
-			return a.showDone("artifact", req.Artifact, answer, "cleared the mark on "+digest(req.Artifact))
+			return a.printConfirmation("artifact", req.Artifact, answer, "cleared the mark on "+shortDigest(req.Artifact))
 		},
 	}, &req.Reason)
 }
@@ -63,19 +63,19 @@ func (a *app) marksCommand() *cobra.Command {
 		Long:    `Lists the artifacts that are marked as bad, newest first, with the environments that they cannot enter.`,
 		Example: `  penstock artifact marks`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return report(cmd.Context(), a, events.VerbArtifactMarks, nil, a.printMarks)
+			return fetchAndPrint(cmd.Context(), a, events.VerbArtifactMarks, nil, a.printMarks)
 		},
 	}
 }
 
 func (a *app) printMarks(list events.ArtifactMarks) {
 	if len(list.Marks) == 0 {
-		a.note("no artifacts are marked as bad")
+		a.printNote("no artifacts are marked as bad")
 		return
 	}
-	t := table{head: []string{"ARTIFACT", "MARKED", "BY", "ENVIRONMENTS", "REASON"}}
+	t := table{header: []string{"ARTIFACT", "MARKED", "BY", "ENVIRONMENTS", "REASON"}}
 	for _, m := range list.Marks {
-		t.add(digest(m.Artifact), stamp(m.At), m.By, cmp.Or(strings.Join(m.Environments, ","), "(all)"), m.Reason)
+		t.addRow(shortDigest(m.Artifact), formatTime(m.At), m.By, cmp.Or(strings.Join(m.Environments, ","), "(all)"), m.Reason)
 	}
 	t.print(a.stdout, "")
 }

@@ -13,7 +13,7 @@ import (
 )
 
 func (a *app) auditCommand() *cobra.Command {
-	return group("audit", "Show and verify the audit trail", a.auditReportCommand(), a.auditDefinitionsCommand(), a.auditShowCommand(), a.auditVerifyCommand(), a.auditLogCommand(), a.auditExportCommand())
+	return newParentCommand("audit", "Show and verify the audit trail", a.auditReportCommand(), a.auditDefinitionsCommand(), a.auditShowCommand(), a.auditVerifyCommand(), a.auditLogCommand(), a.auditExportCommand())
 }
 
 func (a *app) auditShowCommand() *cobra.Command {
@@ -26,7 +26,7 @@ the rules that were evaluated with their inputs and results, and what happened.
 		Example: `  penstock audit show k3f9
   penstock audit show k3f9 -o json | jq '.records[].record.dec'`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			list, err := a.records(cmd.Context(), arg[0])
+			list, err := a.fetchRecords(cmd.Context(), arg[0])
 			if err != nil {
 				return err
 			}
@@ -38,11 +38,11 @@ the rules that were evaluated with their inputs and results, and what happened.
 	}
 }
 
-// records gets all records of a run, as many answers as that takes.
-func (a *app) records(ctx context.Context, run string) (all events.Records, err error) {
+// fetchRecords returns all fetchRecords of a run, following pagination.
+func (a *app) fetchRecords(ctx context.Context, run string) (all events.Records, err error) {
 	for q := (events.GetRun{Run: run}); ; {
 		var page events.Records
-		if _, err := a.ask(ctx, events.VerbRecords, q, &page); err != nil {
+		if _, err := a.sendRequest(ctx, events.VerbRecords, q, &page); err != nil {
 			return all, err
 		}
 		all.Records = append(all.Records, page.Records...)
@@ -59,59 +59,60 @@ func (a *app) printRecords(list events.Records) error {
 		if err != nil {
 			return fmt.Errorf("record %d: %w", stored.Seq, err)
 		}
-		fmt.Fprintf(a.stdout, "%4d  %s  %s  %s\n", r.V, stamp(time.UnixMilli(r.T)), digest("sha256:"+stored.Hash), oneLine(causeOf(r)))
+		fmt.Fprintf(a.stdout, "%4d  %s  %s  %s\n", r.V, formatTime(time.UnixMilli(r.T)), shortDigest("sha256:"+stored.Hash), oneLine(describeRecordCause(r)))
 		for _, d := range r.Decisions {
-			fmt.Fprintf(a.stdout, "        rule   %s\n", oneLine(decisionText(d)))
+			fmt.Fprintf(a.stdout, "        rule   %s\n", oneLine(describeRuleEvaluation(d)))
 		}
 		for _, ev := range r.Events {
 			e := events.Event{Type: ev.Type}
-			fmt.Fprintf(a.stdout, "        event  %s\n", oneLine(join(events.ShortType(ev.Type), ev.Data.State, describe(&e, &ev.Data))))
+			fmt.Fprintf(a.stdout, "        event  %s\n", oneLine(joinWords(events.ShortType(ev.Type), ev.Data.State, describeEvent(&e, &ev.Data))))
 		}
 		for _, t := range r.Tasks {
-			fmt.Fprintf(a.stdout, "        task   %s\n", oneLine(join(t.State, t.Kind, "attempt", strconv.Itoa(t.Attempt), t.ID)))
+			fmt.Fprintf(a.stdout, "        task   %s\n", oneLine(joinWords(t.State, t.Kind, "attempt", strconv.Itoa(t.Attempt), t.ID)))
 		}
 	}
 	return nil
 }
 
-// causeOf says what caused a record and how it was answered.
-func causeOf(r *record.Record) string {
+// describeRecordCause returns the input that caused a record and, if it was not
+// applied, the response.
+func describeRecordCause(r *record.Record) string {
 	what := r.In.Kind
 	switch {
 	case r.In.Decide != nil:
-		what = join(what, r.In.Decide.Decision, r.In.Decide.State, quoted(r.In.Decide.Comment))
+		what = joinWords(what, r.In.Decide.Decision, r.In.Decide.State, quoteIfSet(r.In.Decide.Comment))
 	case r.In.Attempt != nil:
-		what = join(what, r.In.Attempt.Task)
+		what = joinWords(what, r.In.Attempt.Task)
 	case r.In.Cancel != nil:
-		what = join(what, quoted(r.In.Cancel.Reason))
+		what = joinWords(what, quoteIfSet(r.In.Cancel.Reason))
 	case r.In.Pause != nil:
-		what = join(what, quoted(r.In.Pause.Reason))
+		what = joinWords(what, quoteIfSet(r.In.Pause.Reason))
 	case r.In.Glass != nil:
-		what = join(what, r.In.Glass.Environment, quoted(r.In.Glass.Reason))
+		what = joinWords(what, r.In.Glass.Environment, quoteIfSet(r.In.Glass.Reason))
 	case r.In.Review != nil:
-		what = join(what, r.In.Review.Environment, quoted(r.In.Review.Comment))
+		what = joinWords(what, r.In.Review.Environment, quoteIfSet(r.In.Review.Comment))
 	case r.In.Retry != nil:
-		what = join(what, r.In.Retry.From, quoted(r.In.Retry.Reason))
+		what = joinWords(what, r.In.Retry.From, quoteIfSet(r.In.Retry.Reason))
 	case r.In.Signal != nil:
-		what = join(what, causeText(&r.In.Signal.Cause))
+		what = joinWords(what, formatCause(&r.In.Signal.Cause))
 	case r.In.Child != nil:
-		what = join(what, r.In.Child.Run, r.In.Child.Outcome)
+		what = joinWords(what, r.In.Child.Run, r.In.Child.Outcome)
 	case r.In.Key != nil:
-		what = join(what, r.In.Key.Key, r.In.Key.Reason)
+		what = joinWords(what, r.In.Key.Key, r.In.Key.Reason)
 	}
 	answer := ""
 	if s := r.Answer.Status; s != "" && s != events.StatusApplied {
-		answer = join("–", s, prefixed("because ", r.Answer.Reason))
+		answer = joinWords("–", s, prefixIfSet("because ", r.Answer.Reason))
 	}
-	return join(what, prefixed("by ", r.In.By), answer)
+	return joinWords(what, prefixIfSet("by ", r.In.By), answer)
 }
 
-func decisionText(d record.Decision) string {
-	gave := "gave " + value(d.Value)
+func describeRuleEvaluation(d record.Decision) string {
+	result := "gave " + formatCompactValue(d.Value)
 	if d.Error != "" {
-		gave = "failed: " + d.Error
+		result = "failed: " + d.Error
 	}
-	return join(d.Of, d.Rule+":", strings.TrimSpace(d.Source), gave, list("read ", nonEmpty(values(d.Inputs))))
+	return joinWords(d.Of, d.Rule+":", strings.TrimSpace(d.Source), result, parenthesizeList("read ", sliceIfSet(formatKeyValues(d.Inputs))))
 }
 
 func (a *app) auditVerifyCommand() *cobra.Command {
@@ -133,9 +134,9 @@ must contain a dot or a slash. The output lists what such evidence cannot prove.
   penstock audit verify --all`,
 		Args: func(cmd *cobra.Command, arg []string) error {
 			if all {
-				return args()(cmd, arg)
+				return expectArgs()(cmd, arg)
 			}
-			return args("RUN")(cmd, arg)
+			return expectArgs("RUN")(cmd, arg)
 		},
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			if !all && isArchive(arg[0]) {
@@ -151,7 +152,7 @@ must contain a dot or a slash. The output lists what such evidence cannot prove.
 			if err != nil {
 				return err
 			}
-			return a.printVerification(v)
+			return a.printRunVerification(v)
 		},
 	}
 	c.Flags().BoolVar(&all, "all", false, "verify all records and the audit log")
@@ -159,65 +160,65 @@ must contain a dot or a slash. The output lists what such evidence cannot prove.
 	return c
 }
 
-// verifyLimit is how long the verification of everything may take.
-const verifyLimit = 12 * time.Hour
+// verifyAllTimeout is the timeout for verifying all records.
+const verifyAllTimeout = 12 * time.Hour
 
-// verifyAll has everything verified. The server goes on while the request is
-// repeated.
+// verifyAll asks the server to verify all records and the audit log. Verification
+// continues on the server while the request is retried.
 func (a *app) verifyAll(ctx context.Context) error {
 	var r events.AuditReport
-	q := events.VerifyAudit{All: true, ID: commandID(), Wait: time.Minute.Milliseconds()}
-	if _, err := a.askFor(ctx, max(a.timeout, verifyLimit), events.VerbAuditVerify, q, &r); err != nil {
+	q := events.VerifyAudit{All: true, ID: newCommandID(), Wait: time.Minute.Milliseconds()}
+	if _, err := a.sendRequestWithTimeout(ctx, max(a.timeout, verifyAllTimeout), events.VerbAuditVerify, q, &r); err != nil {
 		return err
 	}
 	if !r.All {
-		return &failure{exit: exitFailed, code: "not_supported", message: "the server is older than this command and does not support --all; use the same version of penstock as the server"}
+		return &failure{exitCode: exitFailed, code: "not_supported", message: "the server is older than this command and does not support --all; use the same version of penstock as the server"}
 	}
-	return a.printReport(r)
+	return a.printAuditVerification(r)
 }
 
-func (a *app) printReport(r events.AuditReport) error {
-	if err := show(a, r, func(events.AuditReport) {
-		a.printVerdict(r.OK, fmt.Sprintf("%s of %s, %s evaluated again; %s of the audit log", count(r.Records, "record"),
-			count(r.Aggregates, "aggregate"), count(r.Decisions, "rule"), count(r.Messages, "message")), r.OtherCore, r.Problems)
+func (a *app) printAuditVerification(r events.AuditReport) error {
+	if err := printResult(a, r, func(events.AuditReport) {
+		a.printVerdict(r.OK, fmt.Sprintf("%s of %s, %s evaluated again; %s of the audit log", formatCount(r.Records, "record"),
+			formatCount(r.Aggregates, "aggregate"), formatCount(r.Decisions, "rule"), formatCount(r.Messages, "message")), r.OtherCore, r.Problems)
 		for _, k := range r.Known {
 			fmt.Fprintf(a.stdout, "  known: %s\n", oneLine(k))
 		}
 	}); err != nil {
 		return err
 	}
-	return notVerified(r.OK, "the record", r.Problems)
+	return verificationError(r.OK, "the record", r.Problems)
 }
 
-func (a *app) printVerification(v events.Verification) error {
-	if err := show(a, v, func(events.Verification) {
-		a.printVerdict(v.OK, fmt.Sprintf("%s: %s, %s evaluated again, head %s", v.Run, count(v.Records, "record"),
-			count(v.Decisions, "rule"), digest("sha256:"+v.Head)), v.OtherCore, v.Problems)
+func (a *app) printRunVerification(v events.Verification) error {
+	if err := printResult(a, v, func(events.Verification) {
+		a.printVerdict(v.OK, fmt.Sprintf("%s: %s, %s evaluated again, head %s", v.Run, formatCount(v.Records, "record"),
+			formatCount(v.Decisions, "rule"), shortDigest("sha256:"+v.Head)), v.OtherCore, v.Problems)
 	}); err != nil {
 		return err
 	}
-	return notVerified(v.OK, "the record of run "+v.Run, v.Problems)
+	return verificationError(v.OK, "the record of run "+v.Run, v.Problems)
 }
 
-// printVerdict says what a verification has found. otherCore is the number of
-// records that another version of Penstock decided.
-func (a *app) printVerdict(ok bool, of string, otherCore int, problems []string) {
-	verdict := paint(a.stdout, "ok", "verified")
+// printVerdict prints the result of a verification. otherCore is the number of
+// records written by another version of Penstock.
+func (a *app) printVerdict(ok bool, summary string, otherCore int, problems []string) {
+	verdict := colorize(a.stdout, "ok", "verified")
 	if !ok {
-		verdict = paint(a.stdout, "problem", "NOT verified")
+		verdict = colorize(a.stdout, "problem", "NOT verified")
 	}
-	fmt.Fprintf(a.stdout, "%s  %s\n", verdict, oneLine(of))
+	fmt.Fprintf(a.stdout, "%s  %s\n", verdict, oneLine(summary))
 	if otherCore > 0 {
-		fmt.Fprintf(a.stdout, "  %s written by another version of Penstock, whose decisions or texts differ from this version; this is not a problem\n", count(otherCore, "record"))
+		fmt.Fprintf(a.stdout, "  %s written by another version of Penstock, whose decisions or texts differ from this version; this is not a problem\n", formatCount(otherCore, "record"))
 	}
 	for _, p := range problems {
 		fmt.Fprintf(a.stdout, "  %s\n", oneLine(p))
 	}
 }
 
-func notVerified(ok bool, what string, problems []string) error {
+func verificationError(ok bool, what string, problems []string) error {
 	if ok {
 		return nil
 	}
-	return &failure{exit: exitFailed, code: "not_verified", message: fmt.Sprintf("%s has %s", what, count(len(problems), "problem"))}
+	return &failure{exitCode: exitFailed, code: "not_verified", message: fmt.Sprintf("%s has %s", what, formatCount(len(problems), "problem"))}
 }

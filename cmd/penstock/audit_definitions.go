@@ -24,30 +24,30 @@ Days are in UTC. The period includes the day of --to.`,
 		Example: `  penstock audit definitions --weaker --from 2026-10-01 --to 2026-12-31
   penstock audit definitions Environment/production
   penstock audit definitions Roles -o json`,
-		ValidArgsFunction: a.complete(completeDocuments),
+		ValidArgsFunction: a.completeArgs(completeDocuments),
 		RunE: func(cmd *cobra.Command, arg []string) (err error) {
 			if q.From, q.To, err = events.Period(from, to); err != nil {
 				return usagef("%v", err)
 			}
 			if len(arg) > 0 {
 				kind, name, _ := strings.Cut(arg[0], "/")
-				if q.Kind, q.Name = kindNamed(kind), name; q.Kind == "" {
+				if q.Kind, q.Name = canonicalKind(kind), name; q.Kind == "" {
 					return usagef("there is no kind %q; the kinds are %s", kind, strings.Join(workflows.Kinds(), ", "))
 				}
 			}
-			return a.auditDefinitions(cmd, q)
+			return a.runAuditDefinitions(cmd, q)
 		},
 	}
 	f := c.Flags()
 	f.StringVar(&q.By, "by", "", "only changes that `NAME` applied or wrote")
 	f.BoolVar(&q.Weaker, "weaker", false, "only changes that weaken something")
-	periodFlags(f, &from, &to)
+	addPeriodFlags(f, &from, &to)
 	return c
 }
 
-// kindNamed gives a kind of definitions, however its letters are written; "" when
-// there is none.
-func kindNamed(name string) string {
+// canonicalKind returns the definition kind that matches name, ignoring case, or ""
+// if there is none.
+func canonicalKind(name string) string {
 	for _, kind := range workflows.Kinds() {
 		if strings.EqualFold(kind, name) {
 			return kind
@@ -56,11 +56,11 @@ func kindNamed(name string) string {
 	return ""
 }
 
-func (a *app) auditDefinitions(cmd *cobra.Command, q events.ReadDefinitionLog) error {
+func (a *app) runAuditDefinitions(cmd *cobra.Command, q events.ReadDefinitionLog) error {
 	all := events.DefinitionLog{Changes: []events.DefinitionChange{}}
 	for more := true; more; more = q.After != 0 {
 		var page events.DefinitionLog
-		if _, err := a.askFor(cmd.Context(), a.patience(), events.VerbAuditDefinitions, q, &page); err != nil {
+		if _, err := a.sendRequestWithTimeout(cmd.Context(), a.longRequestTimeout(), events.VerbAuditDefinitions, q, &page); err != nil {
 			return err
 		}
 		if a.output == "json" {
@@ -70,28 +70,28 @@ func (a *app) auditDefinitions(cmd *cobra.Command, q events.ReadDefinitionLog) e
 		}
 		q.After = page.Next
 	}
-	return show(a, all, func(events.DefinitionLog) {}) // people have seen it
+	return printResult(a, all, func(events.DefinitionLog) {}) // text output was printed page by page
 }
 
 func (a *app) printDefinitionLog(changes []events.DefinitionChange) {
 	for _, c := range changes {
-		by := join(prefixed("by ", c.By), prefixed("from ", c.Source))
+		by := joinWords(prefixIfSet("by ", c.By), prefixIfSet("from ", c.Source))
 		if c.By == c.Source {
-			by = prefixed("from ", c.Source)
+			by = prefixIfSet("from ", c.Source)
 		}
 		if c.Commit != "" {
-			by = join(by, "at", commit(c.Commit), prefixed("of ", c.Author))
+			by = joinWords(by, "at", shortCommit(c.Commit), prefixIfSet("of ", c.Author))
 		}
-		fmt.Fprintf(a.stdout, "%s  %s\n", stamp(c.Time), oneLine(by))
+		fmt.Fprintf(a.stdout, "%s  %s\n", formatTime(c.Time), oneLine(by))
 		for _, d := range c.Definitions {
-			fmt.Fprintf(a.stdout, "        %s\n", oneLine(join(d.Change, d.Kind+"/"+d.Name, digest(d.Digest), prefixed("before ", digest(d.Before)))))
+			fmt.Fprintf(a.stdout, "        %s\n", oneLine(joinWords(d.Change, d.Kind+"/"+d.Name, shortDigest(d.Digest), prefixIfSet("before ", shortDigest(d.Before)))))
 		}
 		for _, m := range c.Meaning {
-			colour := ""
+			color := ""
 			if m.Weaker {
-				colour = "problem"
+				color = "problem"
 			}
-			fmt.Fprintf(a.stdout, "        %s\n", paint(a.stdout, colour, meaning(m)))
+			fmt.Fprintf(a.stdout, "        %s\n", colorize(a.stdout, color, formatDiffLine(m)))
 		}
 	}
 }

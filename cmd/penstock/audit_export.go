@@ -27,16 +27,16 @@ requires the permission run.read on all workflows and is noted in the audit log.
 		Example: `  penstock audit export k3f9
   penstock audit export k3f9 --out release-1.2.zip && penstock audit verify release-1.2.zip`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			var made events.Exported
+			var exported events.Exported
 			q := events.ExportRun{Run: arg[0], Wait: time.Minute.Milliseconds()}
-			if _, err := a.askFor(cmd.Context(), a.patience(), events.VerbExport, q, &made); err != nil {
+			if _, err := a.sendRequestWithTimeout(cmd.Context(), a.longRequestTimeout(), events.VerbExport, q, &exported); err != nil {
 				return err
 			}
-			file := cmp.Or(out, "evidence-"+made.Run+".zip")
-			if err := mayWrite(file, force); err != nil {
+			file := cmp.Or(out, "evidence-"+exported.Run+".zip")
+			if err := checkNoOverwrite(file, force); err != nil {
 				return err
 			}
-			return a.artifact(cmd, made.Digest, file)
+			return a.downloadArtifact(cmd, exported.Digest, file)
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "write the archive to `FILE` (default evidence-RUN.zip)")
@@ -44,39 +44,39 @@ requires the permission run.read on all workflows and is noted in the audit log.
 	return cmd
 }
 
-// isArchive reports whether an argument that may be a run is a file: no run has
-// a dot or a slash in its id.
+// isArchive reports whether arg is a file name rather than a run ID. Run IDs never
+// contain a dot or a slash.
 func isArchive(arg string) bool { return strings.ContainsAny(arg, `./\`) }
 
-// maxArchive bounds what is read as an archive of evidence, in bytes.
-const maxArchive = 512 << 20
+// maxArchiveBytes is the size limit for an evidence archive.
+const maxArchiveBytes = 512 << 20
 
-// verifyArchive verifies evidence without a server.
+// verifyArchive verifies an evidence archive without a server.
 func (a *app) verifyArchive(path string, keys []string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	p, err := io.ReadAll(io.LimitReader(f, maxArchive+1))
+	p, err := io.ReadAll(io.LimitReader(f, maxArchiveBytes+1))
 	if err != nil {
 		return err
 	}
-	if len(p) > maxArchive {
-		return &failure{exit: exitFailed, code: events.CodeInvalid, message: fmt.Sprintf("%s is larger than %d bytes, the maximum for evidence", path, maxArchive)}
+	if len(p) > maxArchiveBytes {
+		return &failure{exitCode: exitFailed, code: events.CodeInvalid, message: fmt.Sprintf("%s is larger than %d bytes, the maximum for evidence", path, maxArchiveBytes)}
 	}
 	r, err := evidence.Verify(p, keys...)
 	if err != nil {
-		return &failure{exit: exitFailed, code: events.CodeInvalid, message: fmt.Sprintf("%s cannot be verified: %v", path, err)}
+		return &failure{exitCode: exitFailed, code: events.CodeInvalid, message: fmt.Sprintf("%s cannot be verified: %v", path, err)}
 	}
-	if err := show(a, r, func(*evidence.Report) { a.printEvidence(filepath.Base(path), r) }); err != nil {
+	if err := printResult(a, r, func(*evidence.Report) { a.printEvidence(filepath.Base(path), r) }); err != nil {
 		return err
 	}
-	return notVerified(r.OK, path, r.Problems)
+	return verificationError(r.OK, path, r.Problems)
 }
 
 func (a *app) printEvidence(name string, r *evidence.Report) {
-	a.printVerdict(r.OK, fmt.Sprintf("%s: evidence of run %s, made %s for %s", name, r.Run, stamp(r.At), r.By), 0, nil)
+	a.printVerdict(r.OK, fmt.Sprintf("%s: evidence of run %s, made %s for %s", name, r.Run, formatTime(r.At), r.By), 0, nil)
 	list := func(title string, lines []string) {
 		if len(lines) > 0 {
 			fmt.Fprintf(a.stdout, "\n%s\n", title)

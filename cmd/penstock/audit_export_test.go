@@ -13,8 +13,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestEvidenceIsFetchedOnceAndVerifiedHere(t *testing.T) {
-	f := newFake(t)
+func TestAuditExport_VerifiesOffline(t *testing.T) {
+	f := newFakeEngine(t)
 	_, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -25,27 +25,27 @@ func TestEvidenceIsFetchedOnceAndVerifiedHere(t *testing.T) {
 	}
 	sum := sha256.Sum256(archive)
 	digest := "sha256:" + hex.EncodeToString(sum[:])
-	f.gives(events.VerbExport, events.Exported{Run: "k3f9", Digest: digest, Size: int64(len(archive))})
-	f.gives(events.VerbArtifact, events.ArtifactPart{Data: archive, Size: uint64(len(archive)), Done: true})
+	f.stubResults(events.VerbExport, events.Exported{Run: "k3f9", Digest: digest, Size: int64(len(archive))})
+	f.stubResults(events.VerbArtifact, events.ArtifactPart{Data: archive, Size: uint64(len(archive)), Done: true})
 	file := filepath.Join(t.TempDir(), "e.zip")
-	if got := penstock(t, "audit", "export", "k3", "--out", file); got.code != 0 {
+	if got := runCLI(t, "audit", "export", "k3", "--out", file); got.code != 0 {
 		t.Fatalf("exit %d: %s", got.code, got.stderr)
 	}
-	if got := penstock(t, "audit", "export", "k3", "--out", file); got.code != exitUsage || !strings.Contains(got.stderr, "it is there already") {
+	if got := runCLI(t, "audit", "export", "k3", "--out", file); got.code != exitUsage || !strings.Contains(got.stderr, "it is there already") {
 		t.Errorf("a second time: exit %d: %s", got.code, got.stderr)
 	}
-	t.Setenv("PENSTOCK_CREDENTIAL", filepath.Join(t.TempDir(), "none.json")) // no server is asked
-	if got := penstock(t, "audit", "verify", file); got.code != 0 || !strings.Contains(got.out, "verified  e.zip: evidence of run k3f9") || !strings.Contains(got.out, "Not proven:") {
+	t.Setenv("PENSTOCK_CREDENTIAL", filepath.Join(t.TempDir(), "none.json")) // verification must not need a server
+	if got := runCLI(t, "audit", "verify", file); got.code != 0 || !strings.Contains(got.out, "verified  e.zip: evidence of run k3f9") || !strings.Contains(got.out, "Not proven:") {
 		t.Errorf("exit %d: %s%s", got.code, got.out, got.stderr)
 	}
 	archive[len(archive)/2] ^= 1
 	if err := os.WriteFile(file, archive, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := penstock(t, "audit", "verify", file); got.code != exitFailed {
+	if got := runCLI(t, "audit", "verify", file); got.code != exitFailed {
 		t.Errorf("a changed file: exit %d: %s", got.code, got.out)
 	}
-	if got := penstock(t, "audit", "verify", "k3f9", "--key", "x"); got.code != exitUsage {
+	if got := runCLI(t, "audit", "verify", "k3f9", "--key", "x"); got.code != exitUsage {
 		t.Errorf("a key for a run: exit %d: %s", got.code, got.stderr)
 	}
 }

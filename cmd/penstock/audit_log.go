@@ -33,7 +33,7 @@ definition. Days are in UTC. The period includes the day of --to.`,
 			var all events.AuditPage
 			for q := q; ; {
 				var page events.AuditPage
-				if _, err := a.ask(cmd.Context(), events.VerbAuditLog, q, &page); err != nil {
+				if _, err := a.sendRequest(cmd.Context(), events.VerbAuditLog, q, &page); err != nil {
 					return err
 				}
 				all.Entries = append(all.Entries, page.Entries...)
@@ -41,9 +41,9 @@ definition. Days are in UTC. The period includes the day of --to.`,
 					break
 				}
 			}
-			return show(a, all, func(events.AuditPage) {
+			return printResult(a, all, func(events.AuditPage) {
 				for _, e := range all.Entries {
-					fmt.Fprintf(a.stdout, "%s  %s\n", stamp(e.Time), oneLine(entryText(e)))
+					fmt.Fprintf(a.stdout, "%s  %s\n", formatTime(e.Time), oneLine(formatAuditEntry(e)))
 					for _, line := range e.Lost {
 						fmt.Fprintf(a.stdout, "        lost   %s\n", oneLine(line))
 					}
@@ -55,24 +55,24 @@ definition. Days are in UTC. The period includes the day of --to.`,
 	f.StringVarP(&q.Environment, "environment", "e", "", "only entries about this `ENVIRONMENT`")
 	f.StringVar(&q.By, "by", "", "only actions of `NAME`")
 	f.StringVar(&q.Kind, "kind", "", "only entries of this `KIND`, such as hold or auth")
-	periodFlags(f, &from, &to)
+	addPeriodFlags(f, &from, &to)
 	return c
 }
 
-// periodFlags are those of everything that can be asked for a period.
-func periodFlags(f *pflag.FlagSet, from, to *string) {
+// addPeriodFlags adds the --from and --to flags.
+func addPeriodFlags(f *pflag.FlagSet, from, to *string) {
 	f.StringVar(from, "from", "", "first `DAY`, such as 2026-10-01, or a time")
 	f.StringVar(to, "to", "", "last `DAY`")
 }
 
-// entryText is an entry of the audit log in one line.
-func entryText(e events.AuditEntry) string {
+// formatAuditEntry formats an audit log entry as one line.
+func formatAuditEntry(e events.AuditEntry) string {
 	if e.Partition != nil {
-		return join(fmt.Sprintf("partition %d resumed", *e.Partition), prefixed("by ", e.By), "–", e.Reason, prefixed("it had stopped: ", e.What))
+		return joinWords(fmt.Sprintf("partition %d resumed", *e.Partition), prefixIfSet("by ", e.By), "–", e.Reason, prefixIfSet("it had stopped: ", e.What))
 	}
 	more := ""
 	if e.Count > 1 {
 		more = fmt.Sprintf("(one of %d)", e.Count)
 	}
-	return join(e.Verb, prefixed("by ", e.By), cmp.Or(e.Code, e.Status), more, e.What, prefixed("because ", e.Reason))
+	return joinWords(e.Verb, prefixIfSet("by ", e.By), cmp.Or(e.Code, e.Status), more, e.What, prefixIfSet("because ", e.Reason))
 }

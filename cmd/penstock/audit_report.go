@@ -22,7 +22,7 @@ type reportOptions struct {
 	environment, from, to string
 	sample                int
 	seed                  int64
-	glass, bom            bool
+	breakGlassOnly, bom   bool
 }
 
 func (a *app) auditReportCommand() *cobra.Command {
@@ -46,20 +46,20 @@ too. --sample picks random changes; the same --seed and period pick the same one
   penstock audit report --environment production --from 2026-10-01 --to 2026-12-31 --sample 25 --seed 7`,
 		Annotations: map[string]string{outputsAnnotation: "text,table,csv,json"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.auditReport(cmd, o)
+			return a.runAuditReport(cmd, o)
 		},
 	}
 	f := c.Flags()
 	f.StringVarP(&o.environment, "environment", "e", "", "only changes of this `ENVIRONMENT`")
-	periodFlags(f, &o.from, &o.to)
-	f.BoolVar(&o.glass, "glass", false, "only changes with break-glass access")
+	addPeriodFlags(f, &o.from, &o.to)
+	f.BoolVar(&o.breakGlassOnly, "glass", false, "only changes with break-glass access")
 	f.IntVar(&o.sample, "sample", 0, "pick `N` random changes of runs")
 	f.Int64Var(&o.seed, "seed", 0, "`NUMBER` that determines the sample")
 	f.BoolVar(&o.bom, "bom", false, "start CSV with a byte order mark, for Excel")
 	return c
 }
 
-func (a *app) auditReport(cmd *cobra.Command, o reportOptions) error {
+func (a *app) runAuditReport(cmd *cobra.Command, o reportOptions) error {
 	from, to, err := events.Period(o.from, o.to)
 	if err != nil {
 		return usagef("%v", err)
@@ -69,97 +69,98 @@ func (a *app) auditReport(cmd *cobra.Command, o reportOptions) error {
 	}
 	if o.sample > 0 && !cmd.Flag("seed").Changed {
 		o.seed = rand.Int64N(1_000_000)
-		a.note("sampled with --seed %d", o.seed)
+		a.printNote("sampled with --seed %d", o.seed)
 	}
-	var out changeList = &changeTable{app: a}
+	var out changeWriter = &tableChangeWriter{app: a}
 	switch a.output {
 	case "csv":
-		out = newChangeSheet(a.stdout, o.bom)
+		out = newCSVChangeWriter(a.stdout, o.bom)
 	case "json":
-		out = &changeJSON{w: a.stdout}
+		out = &jsonChangeWriter{w: a.stdout}
 	}
-	drawn := &draw{n: o.sample, seed: o.seed}
+	sampler := &changeSampler{n: o.sample, seed: o.seed}
 	hidden := 0
-	q := events.ReadReport{Environment: o.environment, From: from, To: to, Wait: reportWait.Milliseconds()}
+	q := events.ReadReport{Environment: o.environment, From: from, To: to, Wait: reportPageWait.Milliseconds()}
 	for more := true; more; more = q.After != 0 {
 		var page events.Report
-		if _, err := a.askFor(cmd.Context(), a.patience(), events.VerbAuditReport, q, &page); err != nil {
+		if _, err := a.sendRequestWithTimeout(cmd.Context(), a.longRequestTimeout(), events.VerbAuditReport, q, &page); err != nil {
 			return err
 		}
 		hidden, q.After = hidden+page.Hidden, page.Next
 		for _, c := range page.Changes {
-			if o.glass && c.Glass == nil {
+			if o.breakGlassOnly && c.Glass == nil {
 				continue
 			}
 			if o.sample > 0 {
-				drawn.add(c)
+				sampler.add(c)
 			} else if err := out.add(c); err != nil {
 				return err
 			}
 		}
 	}
-	for _, c := range drawn.changes() {
+	for _, c := range sampler.changes() {
 		if err := out.add(c); err != nil {
 			return err
 		}
 	}
 	if hidden > 0 {
-		a.note("%s omitted: you have no permission to read their runs", count(hidden, "change"))
+		a.printNote("%s omitted: you have no permission to read their runs", formatCount(hidden, "change"))
 	}
-	return out.end()
+	return out.flush()
 }
 
-// reportWait is how long one part of a report may take.
-const reportWait = 10 * time.Second
+// reportPageWait is how long the server may take for one page of a report.
+const reportPageWait = 10 * time.Second
 
-// draw keeps n changes of runs of all that it is given: those whose ids, hashed
-// with the seed, come first. So nobody chooses, and anybody can draw them again.
-type draw struct {
-	n    int
-	seed int64
-	kept []lot
+// changeSampler selects n of the changes made by runs: those whose IDs have the
+// lowest hashes under the seed. The sample is unbiased and reproducible.
+type changeSampler struct {
+	n        int
+	seed     int64
+	selected []sampledChange
 }
 
-type lot struct {
+type sampledChange struct {
 	hash [sha256.Size]byte
 	events.Change
 }
 
-func (d *draw) add(c events.Change) {
-	if c.Workflow == "" { // a person's command to an environment
+func (d *changeSampler) add(c events.Change) {
+	if c.Workflow == "" { // a manual environment command, not a run
 		return
 	}
-	l := lot{sha256.Sum256(fmt.Appendf(nil, "%d/%s", d.seed, c.ID)), c}
-	i, _ := slices.BinarySearchFunc(d.kept, l, func(a, b lot) int { return slices.Compare(a.hash[:], b.hash[:]) })
+	l := sampledChange{sha256.Sum256(fmt.Appendf(nil, "%d/%s", d.seed, c.ID)), c}
+	i, _ := slices.BinarySearchFunc(d.selected, l, func(a, b sampledChange) int { return slices.Compare(a.hash[:], b.hash[:]) })
 	if i < d.n {
-		d.kept = slices.Insert(d.kept, i, l)
-		d.kept = d.kept[:min(len(d.kept), d.n)]
+		d.selected = slices.Insert(d.selected, i, l)
+		d.selected = d.selected[:min(len(d.selected), d.n)]
 	}
 }
 
-// changes gives those that were drawn, in their order.
-func (d *draw) changes() []events.Change {
+// changes returns the selected changes in chronological order.
+func (d *changeSampler) changes() []events.Change {
 	var out []events.Change
-	for _, l := range d.kept {
+	for _, l := range d.selected {
 		out = append(out, l.Change)
 	}
 	slices.SortFunc(out, func(a, b events.Change) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.ID, b.ID)) })
 	return out
 }
 
-// changeList shows changes, one after the other.
-type changeList interface {
+// changeWriter writes the changes of a report in one output format.
+type changeWriter interface {
 	add(c events.Change) error
-	end() error
+	flush() error
 }
 
-// changeJSON writes one object, as the server would if it fitted into an answer.
-type changeJSON struct {
+// jsonChangeWriter streams the changes as one JSON object, in the format of an
+// unpaginated server response.
+type jsonChangeWriter struct {
 	w io.Writer
 	n int
 }
 
-func (l *changeJSON) add(c events.Change) error {
+func (l *jsonChangeWriter) add(c events.Change) error {
 	before := ",\n    "
 	if l.n++; l.n == 1 {
 		before = "{\n  \"changes\": [\n    "
@@ -171,7 +172,7 @@ func (l *changeJSON) add(c events.Change) error {
 	return err
 }
 
-func (l *changeJSON) end() error {
+func (l *jsonChangeWriter) flush() error {
 	text := "\n  ]\n}\n"
 	if l.n == 0 {
 		text = "{\n  \"changes\": []\n}\n"
@@ -180,37 +181,38 @@ func (l *changeJSON) end() error {
 	return err
 }
 
-// changeTable is a table for people.
-type changeTable struct {
+// tableChangeWriter prints the changes as a text table.
+type tableChangeWriter struct {
 	app *app
 	t   table
 }
 
-func (l *changeTable) add(c events.Change) error {
-	l.t.add(stamp(c.At), c.Environment, whatOf(c), c.Run, commit(c.Commit), strings.Join(c.Authors, ", "),
-		starterOf(c), people(c.Approvals), testsOf(c), cmp.Or(c.Result, underWay(c)), noteOf(c))
+func (l *tableChangeWriter) add(c events.Change) error {
+	l.t.addRow(formatTime(c.At), c.Environment, describeChangeKind(c), c.Run, shortCommit(c.Commit), strings.Join(c.Authors, ", "),
+		changeInitiator(c), formatDeciders(c.Approvals), formatTestCounts(c), cmp.Or(c.Result, pendingResult(c)), formatChangeNotes(c))
 	return nil
 }
 
-func (l *changeTable) end() error {
+func (l *tableChangeWriter) flush() error {
 	if len(l.t.rows) == 0 {
-		l.app.note("no changes in this period")
+		l.app.printNote("no changes in this period")
 		return nil
 	}
-	l.t.head = []string{"TIME", "ENVIRONMENT", "WHAT", "RUN", "COMMIT", "AUTHORS", "STARTED BY", "APPROVED BY", "TESTS", "RESULT", "NOTE"}
+	l.t.header = []string{"TIME", "ENVIRONMENT", "WHAT", "RUN", "COMMIT", "AUTHORS", "STARTED BY", "APPROVED BY", "TESTS", "RESULT", "NOTE"}
 	l.t.print(l.app.stdout, "")
 	return nil
 }
 
-// underWay is the result of a run's change that has none yet.
-func underWay(c events.Change) string {
+// pendingResult returns the result to show for a change that has none: a placeholder
+// if a run is making the change, or "" for a manual command.
+func pendingResult(c events.Change) string {
 	if c.Workflow == "" {
 		return ""
 	}
 	return "under way"
 }
 
-func whatOf(c events.Change) string {
+func describeChangeKind(c events.Change) string {
 	if c.Rollback {
 		return "rollback"
 	}
@@ -225,38 +227,40 @@ func whatOf(c events.Change) string {
 	case events.ChangeFlagOn:
 		return "flag " + c.Flag + " on"
 	}
-	if c.Flag != "" { // a hold of it, or its end
+	if c.Flag != "" { // a hold or unhold of the flag
 		return c.Kind + " flag " + c.Flag
 	}
 	return c.Kind
 }
 
-// starterOf says who has started a run, or let it begin again, or gave a command.
-func starterOf(c events.Change) string {
+// changeInitiator returns the user who started or retried the run, or who issued the
+// command.
+func changeInitiator(c events.Change) string {
 	if c.Again != nil {
 		return c.Again.By
 	}
 	return cmp.Or(c.StartedBy, c.By)
 }
 
-// people names who has decided, with their roles.
-func people(said []events.DecisionView) string {
+// formatDeciders returns the users who made the decisions, with their roles.
+func formatDeciders(decisions []events.DecisionView) string {
 	var names []string
-	for _, d := range said {
-		names = append(names, join(d.By, list("", nonEmpty(strings.Join(d.Roles, ", ")))))
+	for _, d := range decisions {
+		names = append(names, joinWords(d.By, parenthesizeList("", sliceIfSet(strings.Join(d.Roles, ", ")))))
 	}
 	return strings.Join(names, "; ")
 }
 
-func testsOf(c events.Change) string {
+func formatTestCounts(c events.Change) string {
 	if c.Tests == nil {
 		return ""
 	}
 	return fmt.Sprintf("%d passed, %d failed", c.Tests.Passed, c.Tests.Failed)
 }
 
-// noteOf says what is out of the ordinary.
-func noteOf(c events.Change) string {
+// formatChangeNotes returns anything unusual about a change, such as an emergency
+// override, an objection or a failed rule.
+func formatChangeNotes(c events.Change) string {
 	var notes []string
 	if g := c.Glass; g != nil {
 		review := " (not reviewed yet)"
@@ -269,7 +273,7 @@ func noteOf(c events.Change) string {
 		notes = append(notes, "kept the approvals of the live deployment")
 	}
 	for _, d := range c.Objections {
-		notes = append(notes, join(d.By+" "+d.Decision, quoted(d.Comment)))
+		notes = append(notes, joinWords(d.By+" "+d.Decision, quoteIfSet(d.Comment)))
 	}
 	for _, r := range c.Rules {
 		if !r.Held {
@@ -277,26 +281,26 @@ func noteOf(c events.Change) string {
 		}
 	}
 	if c.Again != nil {
-		notes = append(notes, prefixed("retried: ", c.Again.Reason))
+		notes = append(notes, prefixIfSet("retried: ", c.Again.Reason))
 	}
-	notes = append(notes, c.Reason, until(c.Until))
+	notes = append(notes, c.Reason, formatUntil(c.Until))
 	return strings.Join(slices.DeleteFunc(notes, func(s string) bool { return s == "" }), "; ")
 }
 
-// changeSheet is CSV for spreadsheets.
-type changeSheet struct{ w io.Writer }
+// csvChangeWriter writes the changes as CSV.
+type csvChangeWriter struct{ w io.Writer }
 
-type sheetColumn struct {
-	head string
-	cell func(c events.Change) string
+type csvColumn struct {
+	header string
+	cell   func(c events.Change) string
 }
 
-var sheetColumns = []sheetColumn{
-	{"time", func(c events.Change) string { return moment(&c.At) }},
-	{"ended", func(c events.Change) string { return moment(c.EndedAt) }},
+var changeCSVColumns = []csvColumn{
+	{"time", func(c events.Change) string { return formatCSVTime(&c.At) }},
+	{"ended", func(c events.Change) string { return formatCSVTime(c.EndedAt) }},
 	{"environment", func(c events.Change) string { return c.Environment }},
-	{"change", whatOf},
-	{"result", func(c events.Change) string { return cmp.Or(c.Result, underWay(c)) }},
+	{"change", describeChangeKind},
+	{"result", func(c events.Change) string { return cmp.Or(c.Result, pendingResult(c)) }},
 	{"run", func(c events.Change) string { return c.Run }},
 	{"workflow", func(c events.Change) string { return c.Workflow }},
 	{"definition", func(c events.Change) string { return c.Definition }},
@@ -307,38 +311,44 @@ var sheetColumns = []sheetColumn{
 	{"previous artifact", func(c events.Change) string { return c.Previous }},
 	{"authors", func(c events.Change) string { return strings.Join(c.Authors, sheet.Between) }},
 	{"started by", func(c events.Change) string { return c.StartedBy }},
-	{"started at", func(c events.Change) string { return moment(c.StartedAt) }},
-	{"started via", func(c events.Change) string { return join(c.Via, c.Parent, causeText(c.Cause)) }},
+	{"started at", func(c events.Change) string { return formatCSVTime(c.StartedAt) }},
+	{"started via", func(c events.Change) string { return joinWords(c.Via, c.Parent, formatCause(c.Cause)) }},
 	{"begun again by", func(c events.Change) string {
 		if c.Again == nil {
 			return ""
 		}
-		return join(c.Again.By, moment(&c.Again.At), c.Again.Reason)
+		return joinWords(c.Again.By, formatCSVTime(&c.Again.At), c.Again.Reason)
 	}},
-	{"approved by", func(c events.Change) string { return said(c.Approvals, false) }},
-	{"objections", func(c events.Change) string { return said(c.Objections, true) }},
-	{"tests passed", func(c events.Change) string { return testCount(c, func(t *events.Tests) int64 { return t.Passed }) }},
-	{"tests failed", func(c events.Change) string { return testCount(c, func(t *events.Tests) int64 { return t.Failed }) }},
-	{"tests skipped", func(c events.Change) string { return testCount(c, func(t *events.Tests) int64 { return t.Skipped }) }},
-	{"rules that held", func(c events.Change) string { return rules(c, true) }},
-	{"rules that did not", func(c events.Change) string { return rules(c, false) }},
+	{"approved by", func(c events.Change) string { return formatDecisionsCell(c.Approvals, false) }},
+	{"objections", func(c events.Change) string { return formatDecisionsCell(c.Objections, true) }},
+	{"tests passed", func(c events.Change) string { return testCountCell(c, func(t *events.Tests) int64 { return t.Passed }) }},
+	{"tests failed", func(c events.Change) string { return testCountCell(c, func(t *events.Tests) int64 { return t.Failed }) }},
+	{"tests skipped", func(c events.Change) string {
+		return testCountCell(c, func(t *events.Tests) int64 { return t.Skipped })
+	}},
+	{"rules that held", func(c events.Change) string { return formatRulesCell(c, true) }},
+	{"rules that did not", func(c events.Change) string { return formatRulesCell(c, false) }},
 	{"glass broken by", func(c events.Change) string {
-		return glass(c, func(g *events.GlassView) string { return join(g.By, moment(&g.At)) })
+		return breakGlassCell(c, func(g *events.GlassView) string { return joinWords(g.By, formatCSVTime(&g.At)) })
 	}},
-	{"glass broken because", func(c events.Change) string { return glass(c, func(g *events.GlassView) string { return g.Reason }) }},
+	{"glass broken because", func(c events.Change) string {
+		return breakGlassCell(c, func(g *events.GlassView) string { return g.Reason })
+	}},
 	{"review until", func(c events.Change) string {
-		return glass(c, func(g *events.GlassView) string { return moment(g.ReviewBy) })
+		return breakGlassCell(c, func(g *events.GlassView) string { return formatCSVTime(g.ReviewBy) })
 	}},
 	{"reviewed by", func(c events.Change) string {
-		return glass(c, func(g *events.GlassView) string { return join(g.ReviewedBy, moment(g.ReviewedAt), g.Comment) })
+		return breakGlassCell(c, func(g *events.GlassView) string {
+			return joinWords(g.ReviewedBy, formatCSVTime(g.ReviewedAt), g.Comment)
+		})
 	}},
 	{"by", func(c events.Change) string { return c.By }},
 	{"reason", func(c events.Change) string { return c.Reason }},
-	{"until", func(c events.Change) string { return moment(c.Until) }},
+	{"until", func(c events.Change) string { return formatCSVTime(c.Until) }},
 	{"tasks", func(c events.Change) string {
 		var names []string
 		for _, w := range c.Work {
-			names = append(names, join(w.State, list("", []string{w.Kind + " on " + w.Worker}), w.Outcome))
+			names = append(names, joinWords(w.State, parenthesizeList("", []string{w.Kind + " on " + w.Worker}), w.Outcome))
 		}
 		return strings.Join(names, sheet.Between)
 	}},
@@ -346,67 +356,67 @@ var sheetColumns = []sheetColumn{
 	{"id", func(c events.Change) string { return c.ID }},
 }
 
-func newChangeSheet(w io.Writer, bom bool) *changeSheet {
+func newCSVChangeWriter(w io.Writer, bom bool) *csvChangeWriter {
 	if bom {
-		io.WriteString(w, "\ufeff") // what follows tells of an error
+		io.WriteString(w, "\ufeff") // a write error recurs in add, which reports it
 	}
-	head := make([]string, len(sheetColumns))
-	for i, c := range sheetColumns {
-		head[i] = c.head
+	head := make([]string, len(changeCSVColumns))
+	for i, c := range changeCSVColumns {
+		head[i] = c.header
 	}
-	sheet.Write(w, head) // likewise
-	return &changeSheet{w}
+	sheet.Write(w, head) // a write error recurs in add, which reports it
+	return &csvChangeWriter{w}
 }
 
-func (s *changeSheet) add(c events.Change) error {
-	row := make([]string, len(sheetColumns))
-	for i, column := range sheetColumns {
+func (s *csvChangeWriter) add(c events.Change) error {
+	row := make([]string, len(changeCSVColumns))
+	for i, column := range changeCSVColumns {
 		row[i] = oneLine(column.cell(c))
 	}
 	return sheet.Write(s.w, row)
 }
 
-func (s *changeSheet) end() error { return nil }
+func (s *csvChangeWriter) flush() error { return nil }
 
-// moment is a time in a cell: with its zone.
-func moment(t *time.Time) string {
+// formatCSVTime formats t as RFC 3339 in UTC, or returns "" if t is unset.
+func formatCSVTime(t *time.Time) string {
 	if t == nil || t.IsZero() {
 		return ""
 	}
 	return t.UTC().Format(time.RFC3339)
 }
 
-func said(list []events.DecisionView, decision bool) string {
+func formatDecisionsCell(list []events.DecisionView, withDecision bool) string {
 	var items []string
 	for _, d := range list {
 		word := ""
-		if decision {
+		if withDecision {
 			word = d.Decision
 		}
-		items = append(items, join(people([]events.DecisionView{d}), word, moment(&d.At), d.Comment))
+		items = append(items, joinWords(formatDeciders([]events.DecisionView{d}), word, formatCSVTime(&d.At), d.Comment))
 	}
 	return strings.Join(items, sheet.Between)
 }
 
-func glass(c events.Change, of func(*events.GlassView) string) string {
+func breakGlassCell(c events.Change, of func(*events.GlassView) string) string {
 	if c.Glass == nil {
 		return ""
 	}
 	return of(c.Glass)
 }
 
-func testCount(c events.Change, of func(*events.Tests) int64) string {
+func testCountCell(c events.Change, of func(*events.Tests) int64) string {
 	if c.Tests == nil {
 		return ""
 	}
 	return strconv.FormatInt(of(c.Tests), 10)
 }
 
-func rules(c events.Change, held bool) string {
+func formatRulesCell(c events.Change, passed bool) string {
 	var items []string
 	for _, r := range c.Rules {
-		if r.Held == held {
-			items = append(items, join(r.Of, quoted(r.Name), digest(r.Definition)))
+		if r.Held == passed {
+			items = append(items, joinWords(r.Of, quoteIfSet(r.Name), shortDigest(r.Definition)))
 		}
 	}
 	return strings.Join(items, sheet.Between)

@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// principalKinds are the kinds of credentials, with what each is for.
-var principalKinds = []struct{ kind, is string }{
+// principalKinds lists the credential kinds with their help descriptions.
+var principalKinds = []struct{ kind, description string }{
 	{bus.KindUser, "a person or bot: starts runs, decides, follows events, as its roles allow"},
 	{bus.KindWorker, "a worker process: does tasks of its pool"},
 	{bus.KindPublisher, "a service: publishes events of its own source and nothing else"},
@@ -28,12 +28,12 @@ var principalKinds = []struct{ kind, is string }{
 func (a *app) authCommand() *cobra.Command {
 	sub := []*cobra.Command{a.authListCommand("", "List all credentials")}
 	for _, k := range principalKinds {
-		c := group(k.kind, "Credentials for "+k.is,
+		c := newParentCommand(k.kind, "Credentials for "+k.description,
 			a.authAddCommand(k.kind), a.authRenewCommand(k.kind), a.authListCommand(k.kind, "List the credentials of "+k.kind+"s"), a.authRevokeCommand(k.kind))
 		sub = append(sub, c)
 	}
 	sub = append(sub, a.authSessionCommand())
-	c := group("auth", "Make, renew, list and revoke credentials", sub...)
+	c := newParentCommand("auth", "Make, renew, list and revoke credentials", sub...)
 	c.Long = `Makes, renews, lists and revokes credentials. Only an administrator can: the server
 writes the first one's credential into its data directory. What a user may do
 is said by the Roles definitions, under the name that the credential is for.`
@@ -41,7 +41,7 @@ is said by the Roles definitions, under the name that the credential is for.`
 }
 
 func (a *app) authAddCommand(kind string) *cobra.Command {
-	var out secretOut
+	var out credentialOutput
 	var pool, expires string
 	var environments []string
 	cmd := &cobra.Command{
@@ -55,9 +55,9 @@ person. --force gives it all the same, for the person who had it.`,
 		Example: fmt.Sprintf(`  penstock auth %s add NAME --out NAME.json
   penstock auth %s add NAME > NAME.json`, kind, kind),
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			life, err := lifetime(expires)
+			life, err := parseLifetime(expires)
 			if err == nil {
-				err = mayWrite(out.file, out.force)
+				err = checkNoOverwrite(out.file, out.force)
 			}
 			if err != nil {
 				return err
@@ -65,25 +65,25 @@ person. --force gives it all the same, for the person who had it.`,
 			return a.asAdmin(cmd, func() error {
 				var cred bus.Credential
 				request := events.AddPrincipal{Kind: kind, Name: arg[0], Pool: pool, Environments: environments, Lifetime: life, Force: out.force}
-				if _, err := a.ask(cmd.Context(), events.VerbAuthAdd, request, &cred); err != nil {
+				if _, err := a.sendRequest(cmd.Context(), events.VerbAuthAdd, request, &cred); err != nil {
 					return err
 				}
 				if cred.Expires.IsZero() && expires != "" && !life.Endless {
-					return (&failure{exit: exitFailed, code: "failed", message: "this server is older than the command and cannot create credentials that expire"}).
-						withHint("penstock auth %s revoke %s revokes the new credential", kind, shellWord(arg[0]))
+					return (&failure{exitCode: exitFailed, code: "failed", message: "this server is older than the command and cannot create credentials that expire"}).
+						withHint("penstock auth %s revoke %s revokes the new credential", kind, shellQuote(arg[0]))
 				}
-				if err := a.writeSecret(&cred, out); err != nil || kind != bus.KindUser {
+				if err := a.writeCredential(&cred, out); err != nil || kind != bus.KindUser {
 					return err
 				}
 				var known events.Principals
-				if _, err := a.ask(cmd.Context(), events.VerbAuthList, nil, &known); err == nil && len(known.Roles[cred.Name]) == 0 {
-					a.note("hint: no role names %s yet, so it has no permission; a file of the kind Roles gives it one", cred.Name)
+				if _, err := a.sendRequest(cmd.Context(), events.VerbAuthList, nil, &known); err == nil && len(known.Roles[cred.Name]) == 0 {
+					a.printNote("hint: no role names %s yet, so it has no permission; a file of the kind Roles gives it one", cred.Name)
 				}
 				return nil
 			})
 		},
 	}
-	out.flags(cmd, "replace FILE when it is there, and give a name that was somebody else's")
+	out.addFlags(cmd, "replace FILE when it is there, and give a name that was somebody else's")
 	if kind == bus.KindWorker {
 		cmd.Flags().StringVar(&pool, "pool", "", "`POOL` the worker belongs to (default \""+events.DefaultPool+"\")")
 	}
@@ -99,7 +99,7 @@ person. --force gives it all the same, for the person who had it.`,
 }
 
 func (a *app) authRenewCommand(kind string) *cobra.Command {
-	var out secretOut
+	var out credentialOutput
 	var expires string
 	request := events.RenewPrincipal{Kind: kind}
 	cmd := &cobra.Command{
@@ -111,35 +111,35 @@ go on with it for %s, or until it ends; penstock auth %s revoke NAME --old
 ends it at once.`, workflows.Duration(events.SecretOverlap), kind),
 		Example: "  penstock auth " + kind + " renew NAME --out NAME.json",
 		RunE: func(cmd *cobra.Command, arg []string) (err error) {
-			if request.Lifetime, err = lifetime(expires); err != nil {
+			if request.Lifetime, err = parseLifetime(expires); err != nil {
 				return err
 			}
 			request.Name = arg[0]
-			if out.renews, err = bus.ReadCredential(out.file); err != nil || out.token || out.renews.Kind != kind || out.renews.Name != arg[0] {
-				out.renews = nil
-				if err := mayWrite(out.file, out.force); err != nil {
+			if out.existing, err = bus.ReadCredential(out.file); err != nil || out.tokenOnly || out.existing.Kind != kind || out.existing.Name != arg[0] {
+				out.existing = nil
+				if err := checkNoOverwrite(out.file, out.force); err != nil {
 					return err
 				}
 			}
 			return a.asAdmin(cmd, func() error {
 				var cred bus.Credential
-				if _, err := a.ask(cmd.Context(), events.VerbAuthRenew, request, &cred); err != nil {
+				if _, err := a.sendRequest(cmd.Context(), events.VerbAuthRenew, request, &cred); err != nil {
 					return err
 				}
-				if request.SameSecret && out.renews == nil {
-					a.note("the credential of %s %s %s", kind, arg[0], lastsText(&cred))
+				if request.SameSecret && out.existing == nil {
+					a.printNote("the credential of %s %s %s", kind, arg[0], describeExpiry(&cred))
 					return nil
 				}
-				if err := a.writeSecret(&cred, out); err != nil || request.SameSecret {
+				if err := a.writeCredential(&cred, out); err != nil || request.SameSecret {
 					return err
 				}
-				a.note("the former secret works for another %s, unless it expires earlier; to revoke it now: penstock auth %s revoke %s --old",
-					workflows.Duration(events.SecretOverlap), kind, shellWord(arg[0]))
+				a.printNote("the former secret works for another %s, unless it expires earlier; to revoke it now: penstock auth %s revoke %s --old",
+					workflows.Duration(events.SecretOverlap), kind, shellQuote(arg[0]))
 				return nil
 			})
 		},
 	}
-	out.flags(cmd, "replace FILE when it is something else than this credential")
+	out.addFlags(cmd, "replace FILE when it is something else than this credential")
 	if kind != bus.KindAdmin {
 		cmd.Flags().StringVar(&expires, "expires", "", "expiry `TIME`: 14d from now, the end of 2026-12-31, or never (default: the same period as before)")
 		cmd.Flags().BoolVar(&request.SameSecret, "same-secret", false, "keep the secret, change only the expiry")
@@ -148,9 +148,9 @@ ends it at once.`, workflows.Duration(events.SecretOverlap), kind),
 	return cmd
 }
 
-// lifetime reads --expires. How long a credential lasts is counted by the clock
-// of the server.
-func lifetime(s string) (l events.Lifetime, err error) {
+// parseLifetime parses --expires. A duration is sent as is, so that the server's
+// clock determines the expiry.
+func parseLifetime(s string) (l events.Lifetime, err error) {
 	if s == "" {
 		return l, nil
 	}
@@ -171,54 +171,54 @@ func lifetime(s string) (l events.Lifetime, err error) {
 	return events.Lifetime{Lasts: d.D().Milliseconds()}, nil
 }
 
-// lastsText says until when a credential is good.
-func lastsText(c *bus.Credential) string {
+// describeExpiry returns a phrase that says when a credential expires.
+func describeExpiry(c *bus.Credential) string {
 	if c.Expires.IsZero() {
 		return "does not expire"
 	}
-	return "ends on " + stamp(c.Expires)
+	return "ends on " + formatTime(c.Expires)
 }
 
-// secretOut is where a new secret goes.
-type secretOut struct {
-	file         string
-	force, token bool
-	renews       *bus.Credential // that the file has, whose secret is replaced
+// credentialOutput specifies where and how to write a new credential.
+type credentialOutput struct {
+	file             string
+	force, tokenOnly bool
+	existing         *bus.Credential // the credential already in the file, whose secret is replaced
 }
 
-func (o *secretOut) flags(cmd *cobra.Command, force string) {
+func (o *credentialOutput) addFlags(cmd *cobra.Command, forceUsage string) {
 	cmd.Flags().StringVar(&o.file, "out", "", "`FILE` to write the credential to, mode 0600 (default stdout)")
-	cmd.Flags().BoolVar(&o.force, "force", false, force)
-	cmd.Flags().BoolVar(&o.token, "token", false, "write only the HTTP token, for Prometheus or curl")
+	cmd.Flags().BoolVar(&o.force, "force", false, forceUsage)
+	cmd.Flags().BoolVar(&o.tokenOnly, "token", false, "write only the HTTP token, for Prometheus or curl")
 }
 
-// writeSecret writes a credential that the server has just made or renewed.
-func (a *app) writeSecret(cred *bus.Credential, out secretOut) (err error) {
+// writeCredential writes a newly created or renewed credential.
+func (a *app) writeCredential(cred *bus.Credential, out credentialOutput) (err error) {
 	switch {
-	case out.file == "" && out.token:
+	case out.file == "" && out.tokenOnly:
 		_, err = fmt.Fprintln(a.stdout, cred.Token)
 		return err
 	case out.file == "":
 		return a.printJSON(cred)
-	case out.token:
-		err = replaceFile(out.file, []byte(cred.Token+"\n"))
-	case out.renews != nil:
-		out.renews.Renew(cred)
-		err = out.renews.Write(out.file)
+	case out.tokenOnly:
+		err = writeFileAtomic(out.file, []byte(cred.Token+"\n"))
+	case out.existing != nil:
+		out.existing.Renew(cred)
+		err = out.existing.Write(out.file)
 	default:
 		err = cred.Write(out.file)
 	}
 	if err != nil {
-		return &failure{exit: exitFailed, code: "failed", message: fmt.Sprintf("the credential of %s %s was created but not written: %s", cred.Kind, cred.Name, err),
+		return &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf("the credential of %s %s was created but not written: %s", cred.Kind, cred.Name, err),
 			hint: fmt.Sprintf("penstock auth %s renew %s --out FILE", cred.Kind, cred.Name)}
 	}
-	a.note("wrote the credential of %s %s to %s; it %s", cred.Kind, cred.Name, out.file, lastsText(cred))
+	a.printNote("wrote the credential of %s %s to %s; it %s", cred.Kind, cred.Name, out.file, describeExpiry(cred))
 	return nil
 }
 
-// mayWrite refuses to lose a file, before a secret is made that could not be
-// written.
-func mayWrite(path string, force bool) error {
+// checkNoOverwrite returns an error if path exists and force is not set. Call it
+// before creating a secret, which would be lost if it could not be written.
+func checkNoOverwrite(path string, force bool) error {
 	if path == "" || force {
 		return nil
 	}
@@ -242,7 +242,7 @@ func (a *app) authListCommand(kind, text string) *cobra.Command {
 					return err
 				}
 				list.Principals = slices.DeleteFunc(nonNil(list.Principals), func(p events.Principal) bool { return kind != "" && p.Kind != kind })
-				return show(a, list, a.printPrincipals)
+				return printResult(a, list, a.printPrincipals)
 			})
 		},
 	}
@@ -250,22 +250,22 @@ func (a *app) authListCommand(kind, text string) *cobra.Command {
 
 func (a *app) printPrincipals(list events.Principals) {
 	if len(list.Principals) == 0 {
-		a.note("none")
+		a.printNote("none")
 		return
 	}
-	t := table{head: []string{"KIND", "NAME", "POOL", "AGE", "ENDS", "USED", "ROLES"}}
+	t := table{header: []string{"KIND", "NAME", "POOL", "AGE", "ENDS", "USED", "ROLES"}}
 	for _, p := range list.Principals {
 		ends, used, roles := "never", "never", "-"
 		if !p.ExpiresAt.IsZero() {
-			ends = a.moment(&p.ExpiresAt, "left")
+			ends = a.formatRelativeTime(&p.ExpiresAt, "left")
 		}
 		if !p.LastUsedAt.IsZero() {
-			used = short(a.now().Sub(p.LastUsedAt)) + " ago"
+			used = formatDuration(a.now().Sub(p.LastUsedAt)) + " ago"
 		}
 		if held := list.Roles[p.Name]; len(held) > 0 && (p.Kind == bus.KindUser || p.Kind == bus.KindAdmin) {
 			roles = strings.Join(held, ",")
 		}
-		t.add(p.Kind, p.Name, cmp.Or(p.Pool, "-"), short(a.now().Sub(p.CreatedAt)), ends, used, roles)
+		t.addRow(p.Kind, p.Name, cmp.Or(p.Pool, "-"), formatDuration(a.now().Sub(p.CreatedAt)), ends, used, roles)
 	}
 	t.print(a.stdout, "")
 }
@@ -280,20 +280,20 @@ func (a *app) authRevokeCommand(kind string) *cobra.Command {
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			return a.asAdmin(cmd, func() error {
 				if old {
-					if _, err := a.ask(cmd.Context(), events.VerbAuthRenew, events.RenewPrincipal{Kind: kind, Name: arg[0], EndOld: true}, nil); err != nil {
+					if _, err := a.sendRequest(cmd.Context(), events.VerbAuthRenew, events.RenewPrincipal{Kind: kind, Name: arg[0], EndOld: true}, nil); err != nil {
 						return err
 					}
-					a.note("%s %s works with its newest secret only", kind, arg[0])
+					a.printNote("%s %s works with its newest secret only", kind, arg[0])
 					return nil
 				}
 				request := events.RevokePrincipal{Kind: kind, Name: arg[0]}
 				var done events.Revoked
-				if _, err := a.ask(cmd.Context(), events.VerbAuthRevoke, request, &done); err != nil {
+				if _, err := a.sendRequest(cmd.Context(), events.VerbAuthRevoke, request, &done); err != nil {
 					return err
 				}
-				a.note("revoked %s %s", kind, arg[0])
+				a.printNote("revoked %s %s", kind, arg[0])
 				for _, left := range done.Left {
-					a.note("remaining steps: %s", left)
+					a.printNote("remaining steps: %s", left)
 				}
 				return nil
 			})
@@ -303,17 +303,17 @@ func (a *app) authRevokeCommand(kind string) *cobra.Command {
 	return cmd
 }
 
-// asAdmin calls fn, for an administrator only. The server enforces it; here it
-// is said in words.
+// asAdmin calls fn if the credential is an administrator's. The server enforces this
+// too; checking here gives a clearer error.
 func (a *app) asAdmin(cmd *cobra.Command, fn func() error) error {
 	cred, from, err := a.findCredential()
 	if err != nil {
 		return err
 	}
 	if cred.Kind != bus.KindAdmin {
-		return (&failure{exit: exitDenied, code: events.CodeDenied,
+		return (&failure{exitCode: exitDenied, code: events.CodeDenied,
 			message: fmt.Sprintf("%s needs an administrator's credential, and %s %q is not one", cmd.CommandPath(), cred.Kind, cred.Name)}).
-			withHint("the credential is %s (from %s)\nthe server's own is admin.json in its data directory: --data DIR", from.path, from.from)
+			withHint("the credential is %s (from %s)\nthe server's own is admin.json in its data directory: --data DIR", from.path, from.source)
 	}
 	return fn()
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func (a *app) authSessionCommand() *cobra.Command {
-	c := group("session", "People who are signed in to the web console", a.sessionListCommand(), a.sessionRevokeCommand())
+	c := newParentCommand("session", "People who are signed in to the web console", a.sessionListCommand(), a.sessionRevokeCommand())
 	c.Long = `Lists and ends sessions: your own, or everybody's with an administrator's
 credential. A session ends after 12 hours, an hour after its last page was
 closed, and with the credential of its person.`
@@ -21,7 +21,7 @@ func (a *app) sessionListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "list", Short: "List who is signed in", Example: "  penstock auth session list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return report(cmd.Context(), a, events.VerbSessions, req, a.printSessions)
+			return fetchAndPrint(cmd.Context(), a, events.VerbSessions, req, a.printSessions)
 		},
 	}
 	cmd.Flags().StringVar(&req.Name, "user", "", "only sessions of `NAME`")
@@ -30,12 +30,12 @@ func (a *app) sessionListCommand() *cobra.Command {
 
 func (a *app) printSessions(list events.Sessions) {
 	if len(list.Sessions) == 0 {
-		a.note("none")
+		a.printNote("none")
 		return
 	}
-	t := table{head: []string{"SESSION", "NAME", "FOR", "BY", "AGE", "ENDS", "USED", "AGENT"}}
+	t := table{header: []string{"SESSION", "NAME", "FOR", "BY", "AGE", "ENDS", "USED", "AGENT"}}
 	for _, one := range list.Sessions {
-		t.add(one.ID, one.Name, one.For, one.By, short(a.now().Sub(one.BeganAt)), a.moment(&one.EndsAt, "left"), short(a.now().Sub(one.LastUsedAt))+" ago", cmp.Or(one.Agent, "-"))
+		t.addRow(one.ID, one.Name, one.For, one.By, formatDuration(a.now().Sub(one.BeganAt)), a.formatRelativeTime(&one.EndsAt, "left"), formatDuration(a.now().Sub(one.LastUsedAt))+" ago", cmp.Or(one.Agent, "-"))
 	}
 	t.print(a.stdout, "")
 }
@@ -47,7 +47,7 @@ func (a *app) sessionRevokeCommand() *cobra.Command {
 		Short: "End a session immediately",
 		Example: `  penstock auth session revoke 4be1f0c2a97d
   penstock auth session revoke --user marta        # all of marta's`,
-		Args: args("[SESSION]"),
+		Args: expectArgs("[SESSION]"),
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			req := events.EndSession{Name: user}
 			if len(arg) > 0 {
@@ -56,9 +56,9 @@ func (a *app) sessionRevokeCommand() *cobra.Command {
 			if req == (events.EndSession{}) {
 				return usagef("%s needs SESSION, or --user NAME for all sessions of a person", cmd.CommandPath()).withHint("penstock auth session list")
 			}
-			return report(cmd.Context(), a, events.VerbEndSession, req, func(ended events.Sessions) {
+			return fetchAndPrint(cmd.Context(), a, events.VerbEndSession, req, func(ended events.Sessions) {
 				for _, one := range ended.Sessions {
-					a.note("ended session %s of %s", one.ID, one.Name)
+					a.printNote("ended session %s of %s", one.ID, one.Name)
 				}
 			})
 		},

@@ -58,10 +58,10 @@ The others start their own processes:
   penstock bench --only B1 --inflight 100,1000,4000 --seconds 5
   penstock bench --only B1 --inflight 1000 --profile cpu.pprof`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			o.Only, o.Span = words(strings.ToUpper(only)), time.Duration(seconds*float64(time.Second))
-			o.Work, o.Process, o.Progress = a.benchWorker, self, func(line string) {
-				if !a.quietBench() {
-					a.note("%s", line)
+			o.Only, o.Span = splitList(strings.ToUpper(only)), time.Duration(seconds*float64(time.Second))
+			o.Work, o.Process, o.Progress = a.runBenchWorker, selfCommand, func(line string) {
+				if !a.suppressBenchProgress() {
+					a.printNote("%s", line)
 				}
 			}
 			o.Deployments = func(ctx context.Context, dir string) ([]engine.BenchResult, error) {
@@ -70,7 +70,7 @@ The others start their own processes:
 			o.Rollbacks = func(ctx context.Context, dir string) ([]engine.BenchResult, error) {
 				return benchRollbacks(ctx, dir, o.Rounds, o.Progress)
 			}
-			return a.bench(cmd.Context(), o, dir, profile)
+			return a.runBench(cmd.Context(), o, dir, profile)
 		},
 	}
 	f := cmd.Flags()
@@ -85,8 +85,8 @@ The others start their own processes:
 	return cmd
 }
 
-// self is the command that runs this program again.
-func self(ctx context.Context, args ...string) *exec.Cmd {
+// selfCommand returns a command that runs this executable with args.
+func selfCommand(ctx context.Context, args ...string) *exec.Cmd {
 	program, err := os.Executable()
 	if err != nil {
 		program = os.Args[0]
@@ -94,26 +94,26 @@ func self(ctx context.Context, args ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, program, args...)
 }
 
-// benchProcessCommand is what a benchmark starts; people never call it.
+// benchProcessCommand is the hidden command that benchmarks run as a subprocess.
 func (a *app) benchProcessCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:    "bench-process ROLE OPTIONS",
 		Hidden: true,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			if arg[0] == benchApplication {
+			if arg[0] == benchApplicationRole {
 				return traffic.Serve(arg[1])
 			}
-			return stopped(cmd.Context(), engine.BenchProcess(cmd.Context(), arg[0], arg[1], a.stdin, a.stdout))
+			return ignoreCanceled(cmd.Context(), engine.BenchProcess(cmd.Context(), arg[0], arg[1], a.stdin, a.stdout))
 		},
 	}
 }
 
-// benchApplication is the role of the program that B9 deploys.
-const benchApplication = "application"
+// benchApplicationRole is the bench-process role of the application that B9 deploys.
+const benchApplicationRole = "application"
 
-func (a *app) quietBench() bool { return a.output == "json" && !terminal(a.stderr) }
+func (a *app) suppressBenchProgress() bool { return a.output == "json" && !isTerminal(a.stderr) }
 
-func (a *app) bench(ctx context.Context, o engine.BenchOptions, dir, profile string) (err error) {
+func (a *app) runBench(ctx context.Context, o engine.BenchOptions, dir, profile string) (err error) {
 	if o.Span <= 0 || o.Rounds < 1 || o.Rounds > 100 {
 		return usagef("bench: --seconds must be above 0, --rounds from 1 to 100")
 	}
@@ -122,7 +122,7 @@ func (a *app) bench(ctx context.Context, o engine.BenchOptions, dir, profile str
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(o.Dir)) }()
 	if profile != "" {
-		stop, err := profileTo(profile)
+		stop, err := startCPUProfile(profile)
 		if err != nil {
 			return err
 		}
@@ -132,10 +132,10 @@ func (a *app) bench(ctx context.Context, o engine.BenchOptions, dir, profile str
 	if err != nil {
 		return err
 	}
-	return show(a, measured, a.printBench)
+	return printResult(a, measured, a.printBench)
 }
 
-func profileTo(path string) (stop func(), err error) {
+func startCPUProfile(path string) (stop func(), err error) {
 	f, err := os.Create(path)
 	if err != nil {
 		return nil, err
@@ -147,24 +147,25 @@ func profileTo(path string) (stop func(), err error) {
 	return func() { pprof.StopCPUProfile(); f.Close() }, nil
 }
 
-// benchWorker is a worker as others write them, whose tasks are nothing to do.
-func (a *app) benchWorker(ctx context.Context, conn *bus.Conn, slots int) error {
-	nothing := workers.HandlerFunc(func(context.Context, *workers.Job) events.Result {
+// runBenchWorker runs a worker, built with the public worker API, whose tasks are
+// no-ops.
+func (a *app) runBenchWorker(ctx context.Context, conn *bus.Conn, slots int) error {
+	noop := workers.HandlerFunc(func(context.Context, *workers.Job) events.Result {
 		return events.Result{Outcome: events.Succeeded}
 	})
-	w, err := workers.New(workers.Options{Conn: workers.OnBus(conn), Kinds: map[string]workers.Handler{engine.BenchKind: workers.WithoutDir(nothing)},
+	w, err := workers.New(workers.Options{Conn: workers.OnBus(conn), Kinds: map[string]workers.Handler{engine.BenchKind: workers.WithoutDir(noop)},
 		Concurrency: slots, Name: "bench", Version: engine.Version(), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
-	return stopped(ctx, w.Run(ctx))
+	return ignoreCanceled(ctx, w.Run(ctx))
 }
 
 func (a *app) printBench(r *engine.BenchReport) {
-	fields(a.stdout, "", "Cores", strconv.Itoa(r.Cores), "Load before", r.Load, "Version", r.Version,
+	printFields(a.stdout, "", "Cores", strconv.Itoa(r.Cores), "Load before", r.Load, "Version", r.Version,
 		"A run stores", fmt.Sprintf("%d records, %d tasks, %d events; %d bytes", r.PerRun.Records, r.PerRun.Tasks, r.PerRun.Events, r.Bytes))
 	fmt.Fprintln(a.stdout)
-	t := table{head: []string{"ID", "WHAT", "PENSTOCK", "FLOOR", "RATIO", "CPU", "FLOOR CPU", "TARGET", "MET"}}
+	t := table{header: []string{"ID", "WHAT", "PENSTOCK", "FLOOR", "RATIO", "CPU", "FLOOR CPU", "TARGET", "MET"}}
 	notes := []string{}
 	for _, x := range r.Results {
 		met, floor, ratio := "no", "", ""
@@ -172,9 +173,9 @@ func (a *app) printBench(r *engine.BenchReport) {
 			met = "yes"
 		}
 		if x.Floor > 0 {
-			floor, ratio = benchNumber(x.Floor, x.Unit), fmt.Sprintf("%.2f", x.Ratio)
+			floor, ratio = formatBenchValue(x.Floor, x.Unit), fmt.Sprintf("%.2f", x.Ratio)
 		}
-		t.add(x.ID, x.What, benchNumber(x.Value, x.Unit), floor, ratio, benchCPU(x.CPU), benchCPU(x.FloorCPU), x.Target, met)
+		t.addRow(x.ID, x.What, formatBenchValue(x.Value, x.Unit), floor, ratio, formatBenchCPU(x.CPU), formatBenchCPU(x.FloorCPU), x.Target, met)
 		if x.FloorIs != "" {
 			notes = append(notes, fmt.Sprintf("%s, %s: the floor is %s", x.ID, x.What, x.FloorIs))
 		}
@@ -191,42 +192,44 @@ func (a *app) printBench(r *engine.BenchReport) {
 	}
 }
 
-func benchNumber(v float64, unit string) string {
+func formatBenchValue(v float64, unit string) string {
 	if unit == "1/s" {
 		return fmt.Sprintf("%.0f/s", v)
 	}
 	return fmt.Sprintf("%.2f %s", v, unit)
 }
 
-func benchCPU(micros float64) string {
+func formatBenchCPU(micros float64) string {
 	if micros == 0 {
 		return ""
 	}
 	return fmt.Sprintf("%.0f µs", micros)
 }
 
-// benchRate is how many requests B9 sends in a second.
-const benchRate = 500
+// benchRequestsPerSecond is the request rate of B9.
+const benchRequestsPerSecond = 500
 
-// benchDeployments measures what users notice of deployments, on each target
-// that this machine has.
-func benchDeployments(ctx context.Context, dir string, requests int64, say func(string)) ([]engine.BenchResult, error) {
-	return benchTargets(ctx, "B9", dir, say, func(target traffic.Target) ([]engine.BenchResult, error) {
-		r, err := traffic.Measure(ctx, target, requests, benchRate, say)
+// benchDeployments counts failed requests during deployments on each target
+// available on this machine.
+func benchDeployments(ctx context.Context, dir string, requests int64, progress func(string)) ([]engine.BenchResult, error) {
+	return benchEachTarget(ctx, "B9", dir, progress, func(target traffic.Target) ([]engine.BenchResult, error) {
+		r, err := traffic.Measure(ctx, target, requests, benchRequestsPerSecond, progress)
 		if err != nil {
 			return nil, err
 		}
-		return []engine.BenchResult{benchDeployment(target, r)}, nil
+		return []engine.BenchResult{deploymentBenchResult(target, r)}, nil
 	})
 }
 
-// benchRollbackLimit is how soon after its health check a restored version must serve all traffic.
+// benchRollbackLimit is the maximum time from a restored version's health check
+// until it serves all traffic.
 const benchRollbackLimit = 2 * time.Second
 
-// benchRollbacks measures rollbacks under load, on each target that this machine has.
-func benchRollbacks(ctx context.Context, dir string, rounds int, say func(string)) ([]engine.BenchResult, error) {
-	return benchTargets(ctx, "B10", filepath.Join(dir, "targets"), say, func(target traffic.Target) (list []engine.BenchResult, err error) {
-		measured, err := traffic.MeasureRollbacks(ctx, target, filepath.Join(dir, target.Name), rounds, say)
+// benchRollbacks measures rollbacks under load on each target available on this
+// machine.
+func benchRollbacks(ctx context.Context, dir string, rounds int, progress func(string)) ([]engine.BenchResult, error) {
+	return benchEachTarget(ctx, "B10", filepath.Join(dir, "targets"), progress, func(target traffic.Target) (list []engine.BenchResult, err error) {
+		measured, err := traffic.MeasureRollbacks(ctx, target, filepath.Join(dir, target.Name), rounds, progress)
 		for _, r := range measured {
 			list = append(list, engine.BenchResult{ID: "B10", What: fmt.Sprintf("rollback on %s to a %s deployment, health check to all traffic", target.Name, r.Strategy),
 				Value: r.Switch.Seconds(), Unit: "s", Target: "≤ " + benchRollbackLimit.String(), Met: r.Switch <= benchRollbackLimit,
@@ -237,13 +240,14 @@ func benchRollbacks(ctx context.Context, dir string, rounds int, say func(string
 	})
 }
 
-// benchTargets runs a measurement on local and docker, and skips a target that is missing.
-func benchTargets(ctx context.Context, id, dir string, say func(string), measure func(traffic.Target) ([]engine.BenchResult, error)) ([]engine.BenchResult, error) {
+// benchEachTarget calls measure for the local and docker targets, skipping any that
+// is unavailable.
+func benchEachTarget(ctx context.Context, id, dir string, progress func(string), measure func(traffic.Target) ([]engine.BenchResult, error)) ([]engine.BenchResult, error) {
 	var list []engine.BenchResult
-	for _, open := range []func(context.Context, string) (traffic.Target, func() error, error){benchLocal, benchDocker} {
+	for _, open := range []func(context.Context, string) (traffic.Target, func() error, error){openLocalBenchTarget, openDockerBenchTarget} {
 		target, end, err := open(ctx, dir)
-		if errors.Is(err, errNotHere) {
-			say(id + ": " + err.Error())
+		if errors.Is(err, errTargetUnavailable) {
+			progress(id + ": " + err.Error())
 			continue
 		}
 		if err != nil {
@@ -258,7 +262,7 @@ func benchTargets(ctx context.Context, id, dir string, say func(string), measure
 	return list, nil
 }
 
-func benchDeployment(target traffic.Target, r *traffic.Result) engine.BenchResult {
+func deploymentBenchResult(target traffic.Target, r *traffic.Result) engine.BenchResult {
 	x := engine.BenchResult{ID: "B9", What: "failed requests during deployments to the target " + target.Name, Value: float64(r.Failed), Unit: "requests", Target: "0", Met: r.Failed == 0,
 		Note: fmt.Sprintf("%d requests in %s, %d changes of the version", r.Requests, r.Took.Round(time.Second), r.Changes)}
 	if r.First != nil {
@@ -267,51 +271,53 @@ func benchDeployment(target traffic.Target, r *traffic.Result) engine.BenchResul
 	return x
 }
 
-var errNotHere = errors.New("this machine does not have the target")
+var errTargetUnavailable = errors.New("this machine does not have the target")
 
-// benchDocker deploys this program as containers, if there is a Docker engine.
-func benchDocker(ctx context.Context, _ string) (t traffic.Target, end func() error, err error) {
+// openDockerBenchTarget returns a target that deploys this executable as containers.
+// It fails if Docker is unavailable.
+func openDockerBenchTarget(ctx context.Context, _ string) (t traffic.Target, cleanup func() error, err error) {
 	driver := docker.New(docker.Options{})
 	driver.Greet(events.ServerInfo{Installation: "bench-" + rand.Text()})
-	end = func() error { return driver.Down(context.WithoutCancel(ctx)) }
+	cleanup = func() error { return driver.Down(context.WithoutCancel(ctx)) }
 	artifact := func(version string) (string, error) {
-		return driver.Program(ctx, "bench-process", benchApplication, version)
+		return driver.Program(ctx, "bench-process", benchApplicationRole, version)
 	}
 	if _, err := artifact("v1"); err != nil {
-		return t, nil, fmt.Errorf("%w docker: %w", errNotHere, err)
+		return t, nil, fmt.Errorf("%w docker: %w", errTargetUnavailable, err)
 	}
 	return traffic.Target{Name: "docker", Driver: driver, Artifact: artifact,
-		Settings: map[string]any{"bind": "127.0.0.1", "instances": 3, "bake": "200ms", "healthTimeout": "1m"}}, end, nil
+		Settings: map[string]any{"bind": "127.0.0.1", "instances": 3, "bake": "200ms", "healthTimeout": "1m"}}, cleanup, nil
 }
 
-// benchLocal deploys this program as processes of this machine.
-func benchLocal(_ context.Context, dir string) (t traffic.Target, end func() error, err error) {
+// openLocalBenchTarget returns a target that deploys this executable as local
+// processes.
+func openLocalBenchTarget(_ context.Context, dir string) (t traffic.Target, cleanup func() error, err error) {
 	program, err := os.Executable()
 	if err != nil {
 		return t, nil, err
 	}
-	driver, stored := local.New(local.Options{Dir: dir}), scripts{}
+	driver, stored := local.New(local.Options{Dir: dir}), scriptArtifacts{}
 	return traffic.Target{Name: "local", Driver: driver, Artifacts: stored, Settings: map[string]any{"instances": 3, "bake": "200ms"}, Artifact: func(version string) (string, error) {
-		return stored.add(fmt.Sprintf("#!/bin/sh\nHOST=127.0.0.1 exec '%s' bench-process %s %s\n", program, benchApplication, version)), nil
+		return stored.add(fmt.Sprintf("#!/bin/sh\nHOST=127.0.0.1 exec '%s' bench-process %s %s\n", program, benchApplicationRole, version)), nil
 	}}, func() error { return local.Down(context.Background(), driver.Dir("bench")) }, nil
 }
 
-// scripts are artifacts by their digest.
-type scripts map[string]string
+// scriptArtifacts is an in-memory artifact store of shell scriptArtifacts, keyed by digest.
+type scriptArtifacts map[string]string
 
-func (s scripts) add(text string) string {
+func (s scriptArtifacts) add(text string) string {
 	digest := fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(text)))
 	s[digest] = text
 	return digest
 }
 
 // Get implements workers.Artifacts.
-func (s scripts) Get(_ context.Context, digest string, w io.Writer) error {
+func (s scriptArtifacts) Get(_ context.Context, digest string, w io.Writer) error {
 	_, err := io.WriteString(w, s[digest])
 	return err
 }
 
 // Put implements workers.Artifacts.
-func (s scripts) Put(context.Context, string, io.Reader) (string, int64, error) {
+func (s scriptArtifacts) Put(context.Context, string, io.Reader) (string, int64, error) {
 	return "", 0, errors.New("these artifacts are read only")
 }

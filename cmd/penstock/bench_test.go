@@ -17,8 +17,8 @@ import (
 	"github.com/penstock-cd/penstock/engine"
 )
 
-// checkBench checks everything of a report but how fast it was.
-func checkBench(t *testing.T, r *engine.BenchReport, want ...string) {
+// checkBenchReport checks everything in a report except the measured speed.
+func checkBenchReport(t *testing.T, r *engine.BenchReport, want ...string) {
 	t.Helper()
 	var got []string
 	for _, x := range r.Results {
@@ -30,17 +30,18 @@ func checkBench(t *testing.T, r *engine.BenchReport, want ...string) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("results (-want +got):\n%s", diff)
 	}
-	// A start, and a finish of each task, which begins at once; the run itself
-	// checks that both sides stored as much.
+	// One record for the start and one for each task's finish; tasks start immediately.
+	// The benchmark itself checks that the engine and the baseline store the same
+	// amount.
 	if r.PerRun.Records != 6 || r.PerRun.Tasks != 5 || r.PerRun.Events < 11 || r.Bytes == 0 || r.Cores == 0 {
 		t.Errorf("report %+v", r)
 	}
 }
 
-func TestBenchMeasuresBothSidesAndLeavesNothing(t *testing.T) {
+func TestBench_MeasuresBaselineAndCleansUp(t *testing.T) {
 	dir := t.TempDir()
 	profile := filepath.Join(t.TempDir(), "cpu.pprof")
-	got := penstock(t, "bench", "--only", "b1", "--inflight", "3,8", "--seconds", "0.1", "--rounds", "1", "--dir", dir, "--profile", profile, "-o", "json")
+	got := runCLI(t, "bench", "--only", "b1", "--inflight", "3,8", "--seconds", "0.1", "--rounds", "1", "--dir", dir, "--profile", profile, "-o", "json")
 	if got.code != 0 {
 		t.Fatalf("exit %d: %s", got.code, got.stderr)
 	}
@@ -48,7 +49,7 @@ func TestBenchMeasuresBothSidesAndLeavesNothing(t *testing.T) {
 	if err := json.Unmarshal([]byte(got.out), &report); err != nil {
 		t.Fatal(err)
 	}
-	checkBench(t, &report, "B1 durable task round trips, 3 runs in flight", "B1 durable task round trips, 8 runs in flight")
+	checkBenchReport(t, &report, "B1 durable task round trips, 3 runs in flight", "B1 durable task round trips, 8 runs in flight")
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
 		t.Errorf("left behind: %v", left)
 	}
@@ -57,30 +58,30 @@ func TestBenchMeasuresBothSidesAndLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestBenchMeasuresLazySyncAndLatency(t *testing.T) {
+func TestBench_LazySyncAndLatency(t *testing.T) {
 	a := newApp(strings.NewReader(""), io.Discard, io.Discard)
 	var lines []string
-	report, err := engine.Bench(t.Context(), engine.BenchOptions{Dir: t.TempDir(), Work: a.benchWorker, Only: []string{"B3", "B2"},
+	report, err := engine.Bench(t.Context(), engine.BenchOptions{Dir: t.TempDir(), Work: a.runBenchWorker, Only: []string{"B3", "B2"},
 		InFlight: []int{4}, Span: 50 * time.Millisecond, Rounds: 1, Trips: 10, Progress: func(l string) { lines = append(lines, l) }})
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkBench(t, report, "B2 task round trips with lazy sync, 4 runs in flight",
+	checkBenchReport(t, report, "B2 task round trips with lazy sync, 4 runs in flight",
 		"B3 latency of one task round trip, idle, durable, p50", "B3 latency of one task round trip, idle, durable, p99")
 	if len(lines) == 0 {
 		t.Error("nothing was told of the progress")
 	}
 }
 
-// TestBenchMeasuresRunsThatWait starts the processes that a person's bench
-// does, with few runs.
-func TestBenchMeasuresRunsThatWait(t *testing.T) {
-	takesLong(t)
+// TestBench_WaitingRuns starts the same subprocesses as penstock bench, with fewer
+// runs.
+func TestBench_WaitingRuns(t *testing.T) {
+	skipUnlessLong(t)
 	program, err := exec.LookPath("penstock")
 	if err != nil {
 		t.Fatal(err)
 	}
-	report, err := engine.Bench(t.Context(), engine.BenchOptions{Dir: t.TempDir(), Work: newApp(strings.NewReader(""), io.Discard, io.Discard).benchWorker,
+	report, err := engine.Bench(t.Context(), engine.BenchOptions{Dir: t.TempDir(), Work: newApp(strings.NewReader(""), io.Discard, io.Discard).runBenchWorker,
 		Only: []string{"B4"}, Runs: 200, Process: func(ctx context.Context, args ...string) *exec.Cmd { return exec.CommandContext(ctx, program, args...) }})
 	if err != nil {
 		t.Fatal(err)
@@ -91,8 +92,9 @@ func TestBenchMeasuresRunsThatWait(t *testing.T) {
 	}
 }
 
-// TestBenchKillsAnEngine does so with few runs: what was acknowledged is there.
-func TestBenchKillsAnEngine(t *testing.T) {
+// TestBench_EngineFailover kills an engine with a few runs and checks that no
+// acknowledged data is lost.
+func TestBench_EngineFailover(t *testing.T) {
 	if os.Getenv("PENSTOCK_BENCH") == "" {
 		t.Skip("starts a server and three engines, and waits for as long as they take; PENSTOCK_BENCH=1 runs it")
 	}
@@ -100,7 +102,7 @@ func TestBenchKillsAnEngine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	report, err := engine.Bench(t.Context(), engine.BenchOptions{Dir: t.TempDir(), Work: newApp(strings.NewReader(""), io.Discard, io.Discard).benchWorker,
+	report, err := engine.Bench(t.Context(), engine.BenchOptions{Dir: t.TempDir(), Work: newApp(strings.NewReader(""), io.Discard, io.Discard).runBenchWorker,
 		Only: []string{"B5"}, Runs: 100, Process: func(ctx context.Context, args ...string) *exec.Cmd { return exec.CommandContext(ctx, program, args...) }})
 	if err != nil {
 		t.Fatal(err)
@@ -110,9 +112,9 @@ func TestBenchKillsAnEngine(t *testing.T) {
 	}
 }
 
-func TestBenchRefusesWhatItCannotMeasure(t *testing.T) {
+func TestBench_RejectsInvalidFlags(t *testing.T) {
 	for _, args := range [][]string{{"--only", "B99"}, {"--seconds", "0"}, {"--seconds", "61"}, {"--inflight", "0"}, {"--inflight", "20000"}, {"--rounds", "0"}, {"--runs", "-1"}} {
-		if got := penstock(t, append([]string{"bench", "--dir", t.TempDir()}, args...)...); got.code == 0 {
+		if got := runCLI(t, append([]string{"bench", "--dir", t.TempDir()}, args...)...); got.code == 0 {
 			t.Errorf("bench %v: exit 0: %s", args, got.out)
 		}
 	}
@@ -123,7 +125,7 @@ func TestBenchComparesSizes(t *testing.T) {
 	if os.Getenv("PENSTOCK_BENCH") == "" {
 		t.Skip("completes 11,000 runs; PENSTOCK_BENCH=1 runs it")
 	}
-	got := penstock(t, "bench", "--only", "B11", "--dir", t.TempDir(), "-o", "json")
+	got := runCLI(t, "bench", "--only", "B11", "--dir", t.TempDir(), "-o", "json")
 	var report engine.BenchReport
 	if err := json.Unmarshal([]byte(got.out), &report); err != nil || len(report.Results) != 4 {
 		t.Fatalf("%v: %s%s", err, got.out, got.stderr)

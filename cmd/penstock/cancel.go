@@ -9,15 +9,15 @@ import (
 
 func (a *app) cancelCommand() *cobra.Command {
 	var c events.CancelRun
-	return reasoned(&cobra.Command{
+	return withReasonFlag(&cobra.Command{
 		Use:   "cancel RUN",
 		Short: "Cancel a run",
 		Long: `Cancels a run. Running tasks are stopped, unfinished deployments are undone, and
 the closing tasks under finally run.`,
 		Example: `  penstock cancel k3f9 --reason "wrong commit"`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			return a.order(cmd.Context(), events.VerbCancel, arg[0], "cancelled", func(run string) any {
-				c.ID, c.Run = commandID(), run
+			return a.sendRunCommand(cmd.Context(), events.VerbCancel, arg[0], "cancelled", func(run string) any {
+				c.ID, c.Run = newCommandID(), run
 				return c
 			}, nil)
 		},
@@ -25,7 +25,7 @@ the closing tasks under finally run.`,
 }
 
 func (a *app) pauseCommand() *cobra.Command {
-	return a.pausingCommand(events.VerbPause, "paused", &cobra.Command{
+	return a.pauseOrResumeCommand(events.VerbPause, "paused", &cobra.Command{
 		Use:   "pause RUN",
 		Short: "Pause a run; running tasks finish",
 		Long: `Pauses a run: it enters no state, publishes no task and retries nothing. Running
@@ -35,7 +35,7 @@ tasks finish. People can still approve and reject, and approvals can expire.`,
 }
 
 func (a *app) resumeCommand() *cobra.Command {
-	return a.pausingCommand(events.VerbResume, "resumed", &cobra.Command{
+	return a.pauseOrResumeCommand(events.VerbResume, "resumed", &cobra.Command{
 		Use:     "resume RUN",
 		Short:   "Resume a paused run",
 		Long:    `Resumes a paused run where it stopped.`,
@@ -43,15 +43,15 @@ func (a *app) resumeCommand() *cobra.Command {
 	})
 }
 
-func (a *app) pausingCommand(verb, done string, cmd *cobra.Command) *cobra.Command {
+func (a *app) pauseOrResumeCommand(verb, done string, cmd *cobra.Command) *cobra.Command {
 	var p events.PauseRun
 	cmd.RunE = func(cmd *cobra.Command, arg []string) error {
-		return a.order(cmd.Context(), verb, arg[0], done, func(run string) any {
-			p.ID, p.Run = commandID(), run
+		return a.sendRunCommand(cmd.Context(), verb, arg[0], done, func(run string) any {
+			p.ID, p.Run = newCommandID(), run
 			return p
 		}, nil)
 	}
-	return reasoned(cmd, &p.Reason)
+	return withReasonFlag(cmd, &p.Reason)
 }
 
 func (a *app) retryCommand() *cobra.Command {
@@ -71,20 +71,20 @@ has ended, you are asked for its secret inputs again.`,
 			if r.Secrets, err = a.readSecrets(*secrets); err != nil {
 				return err
 			}
-			return a.order(cmd.Context(), events.VerbRetry, arg[0], "retried", func(run string) any {
-				r.ID, r.Run = commandID(), run
+			return a.sendRunCommand(cmd.Context(), events.VerbRetry, arg[0], "retried", func(run string) any {
+				r.ID, r.Run = newCommandID(), run
 				return r
 			}, r.Secrets)
 		},
 	}
-	secrets = secretFlag(cmd)
+	secrets = addSecretFlag(cmd)
 	cmd.Flags().StringVar(&r.From, "from", "", "`STATE` to restart at")
-	return reasoned(cmd, &r.Reason)
+	return withReasonFlag(cmd, &r.Reason)
 }
 
 func (a *app) breakGlassCommand() *cobra.Command {
 	b := events.BreakGlass{}
-	return reasoned(&cobra.Command{
+	return withReasonFlag(&cobra.Command{
 		Use:   "break-glass RUN ENVIRONMENT --reason TEXT",
 		Short: "Bypass the rules of an environment for one run, in an emergency",
 		Long: `Lets one run enter an environment without meeting its rules, policies, windows
@@ -96,34 +96,35 @@ is recorded permanently, and somebody else must review it.`,
 			if b.Reason == "" {
 				return usagef("penstock break-glass needs a reason").withHint("%s", cmd.UseLine())
 			}
-			return a.order(cmd.Context(), events.VerbBreakGlass, arg[0], "break-glass access to "+arg[1]+" for", func(run string) any {
-				b.ID, b.Run, b.Environment = commandID(), run, arg[1]
+			return a.sendRunCommand(cmd.Context(), events.VerbBreakGlass, arg[0], "break-glass access to "+arg[1]+" for", func(run string) any {
+				b.ID, b.Run, b.Environment = newCommandID(), run, arg[1]
 				return b
 			}, nil)
 		},
 	}, &b.Reason)
 }
 
-// reasoned gives a command the flag for its reason.
-func reasoned(cmd *cobra.Command, reason *string) *cobra.Command {
+// withReasonFlag adds the --reason flag to cmd and returns cmd.
+func withReasonFlag(cmd *cobra.Command, reason *string) *cobra.Command {
 	cmd.Flags().StringVarP(reason, "reason", "m", "", "`TEXT` for the record")
 	return cmd
 }
 
-// order gives a command to a run, once, and says that it was done. request is for
-// the whole id of the run, and holds secrets, where the command takes some.
-func (a *app) order(ctx context.Context, verb, prefix, done string, request func(run string) any, secrets map[string]string) error {
+// sendRunCommand resolves a run ID prefix, sends a command to that run and prints a
+// confirmation. request builds the request from the full run ID. secrets is the
+// request's map of secret inputs, or nil.
+func (a *app) sendRunCommand(ctx context.Context, verb, prefix, done string, request func(run string) any, secrets map[string]string) error {
 	run, err := fetch[events.RunView](ctx, a, events.VerbGet, events.GetRun{Run: prefix})
 	if err != nil {
 		return err
 	}
-	answer, err := askWith(ctx, a, verb, request(run.ID), secrets, nil)
+	answer, err := sendRequestWithSecrets(ctx, a, verb, request(run.ID), secrets, nil)
 	if err != nil {
 		return err
 	}
-	if err := a.showDone("run", run.ID, answer, done+" "+run.ID); err != nil || a.output == "json" {
+	if err := a.printConfirmation("run", run.ID, answer, done+" "+run.ID); err != nil || a.output == "json" {
 		return err
 	}
-	a.note("hint: penstock watch %s shows the progress", run.ID)
+	a.printNote("hint: penstock watch %s shows the progress", run.ID)
 	return nil
 }

@@ -15,16 +15,16 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// checked is the output of check as JSON.
-type checked struct {
+// checkOutput is the JSON output of penstock check.
+type checkOutput struct {
 	OK          bool                `json:"ok"`
 	Files       int                 `json:"files"`
-	Definitions []events.Definition `json:"definitions"` // the good ones
+	Definitions []events.Definition `json:"definitions"` // valid definitions only
 	Problems    []workflows.Problem `json:"problems"`
 }
 
 func (a *app) checkCommand() *cobra.Command {
-	served := false
+	checkWorkers := false
 	cmd := &cobra.Command{
 		Use:   "check FILE|DIR|-...",
 		Short: "Check definitions for errors, without a server",
@@ -41,15 +41,15 @@ and editors.`,
   penstock check penstock/ -o json | jq '.problems[].message'
   penstock check penstock/ -o sarif > penstock.sarif`,
 		Annotations: map[string]string{outputsAnnotation: "text,json,github,sarif"},
-		Args:        needsFiles,
+		Args:        requireFileArgs,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			files, unread, err := a.definitionFiles(arg)
+			files, unread, err := a.readDefinitionFiles(arg)
 			if err != nil {
 				return err
 			}
 			set, problems := parse.Files(files)
-			if served {
-				warnings, err := a.unserved(cmd.Context(), set.Catalog())
+			if checkWorkers {
+				warnings, err := a.missingWorkerWarnings(cmd.Context(), set.Catalog())
 				if err != nil {
 					return err
 				}
@@ -58,22 +58,23 @@ and editors.`,
 			if !cmd.Flag("output").Changed && os.Getenv("GITHUB_ACTIONS") == "true" {
 				a.output = "github"
 			}
-			return a.printChecked(files, set, append(unread, problems...))
+			return a.printCheckResult(files, set, append(unread, problems...))
 		},
 	}
-	cmd.Flags().BoolVar(&served, "workers", false, "also ask a server, and warn about tasks that no live worker can do")
+	cmd.Flags().BoolVar(&checkWorkers, "workers", false, "also ask a server, and warn about tasks that no live worker can do")
 	return cmd
 }
 
-func needsFiles(cmd *cobra.Command, arg []string) error {
+func requireFileArgs(cmd *cobra.Command, arg []string) error {
 	if len(arg) == 0 {
 		return usagef("%s needs FILE, DIR or -", cmd.CommandPath()).withHint("%s penstock/", cmd.CommandPath())
 	}
 	return nil
 }
 
-// unserved warns of what no live worker of the server would do.
-func (a *app) unserved(ctx context.Context, cat *workflows.Catalog) (warnings []workflows.Problem, err error) {
+// missingWorkerWarnings returns a warning for each task that no connected worker can
+// run.
+func (a *app) missingWorkerWarnings(ctx context.Context, cat *workflows.Catalog) (warnings []workflows.Problem, err error) {
 	info, err := fetch[events.ServerInfo](ctx, a, events.VerbServer, nil)
 	serves := func(pool, kind, target string) bool {
 		return slices.ContainsFunc(info.Workers, func(w events.WorkerInfo) bool { return w.Pool == pool && w.Does(kind, target) })
@@ -84,20 +85,20 @@ func (a *app) unserved(ctx context.Context, cat *workflows.Catalog) (warnings []
 	return warnings, err
 }
 
-func (a *app) printChecked(files []parse.File, set *parse.Set, problems []workflows.Problem) error {
+func (a *app) printCheckResult(files []parse.File, set *parse.Set, problems []workflows.Problem) error {
 	bad := 0
 	for _, p := range problems {
 		if !p.Warning {
 			bad++
 		}
 	}
-	out := checked{OK: bad == 0, Files: len(files), Definitions: []events.Definition{}, Problems: nonNil(problems)}
+	out := checkOutput{OK: bad == 0, Files: len(files), Definitions: []events.Definition{}, Problems: nonNil(problems)}
 	for _, d := range set.Documents {
 		out.Definitions = append(out.Definitions, events.Definition{Kind: d.Kind, Name: d.Name, Digest: d.Digest, File: d.Origin.Pos.File})
 	}
-	summary := fmt.Sprintf("%s, %s", count(len(files), "file"), count(len(set.Documents), "good definition"))
+	summary := fmt.Sprintf("%s, %s", formatCount(len(files), "file"), formatCount(len(set.Documents), "good definition"))
 	if warnings := len(problems) - bad; warnings > 0 {
-		summary += ", " + count(warnings, "warning")
+		summary += ", " + formatCount(warnings, "warning")
 	}
 	switch a.output {
 	case "json":
@@ -111,25 +112,25 @@ func (a *app) printChecked(files []parse.File, set *parse.Set, problems []workfl
 		fmt.Fprintln(a.stdout)
 	case "github":
 		for _, p := range problems {
-			fmt.Fprintln(a.stdout, annotation(p))
+			fmt.Fprintln(a.stdout, formatGitHubAnnotation(p))
 		}
 	default:
 		if len(problems) > 0 {
-			fmt.Fprintln(a.stdout, strings.TrimRight(clean(parse.Text(problems)), "\n"))
+			fmt.Fprintln(a.stdout, strings.TrimRight(stripControlChars(parse.Text(problems)), "\n"))
 			fmt.Fprintln(a.stdout)
 		}
 	}
 	if bad > 0 {
-		return &failure{exit: exitUsage, code: "invalid", message: fmt.Sprintf("%s (%s)", count(bad, "problem"), summary)}
+		return &failure{exitCode: exitUsage, code: "invalid", message: fmt.Sprintf("%s (%s)", formatCount(bad, "problem"), summary)}
 	}
 	if a.output == "text" {
-		fmt.Fprintln(a.stdout, paint(a.stdout, "ok", "ok")+" ("+summary+")")
+		fmt.Fprintln(a.stdout, colorize(a.stdout, "ok", "ok")+" ("+summary+")")
 	}
 	return nil
 }
 
-// annotation is a problem as GitHub Actions reads it from a job's output.
-func annotation(p workflows.Problem) string {
+// formatGitHubAnnotation formats a problem as a GitHub Actions workflow command.
+func formatGitHubAnnotation(p workflows.Problem) string {
 	level := "error"
 	if p.Warning {
 		level = "warning"

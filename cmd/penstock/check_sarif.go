@@ -18,8 +18,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// sarifReport is the problems as SARIF 2.1.0: a rule for each code, a result
-// for each problem. Columns count UTF-16 code units, as most editors do.
+// sarifReport converts problems to SARIF 2.1.0, with a rule for each code and a
+// result for each problem. Columns count UTF-16 code units, as most editors do.
 func sarifReport(files []parse.File, problems []workflows.Problem) *sarif.Report {
 	driver := sarif.NewToolComponent().WithName("penstock").WithVersion(readVersion().Version)
 	codes := map[string]bool{}
@@ -31,7 +31,7 @@ func sarifReport(files []parse.File, problems []workflows.Problem) *sarif.Report
 		driver.AddRule(sarif.NewReportingDescriptor().WithID(code).WithName(code))
 	}
 	run := sarif.NewRun().WithTool(sarif.NewTool().WithDriver(driver)).WithColumnKind("utf16CodeUnits")
-	run.Results = []*sarif.Result{} // a run without problems has results too: none
+	run.Results = []*sarif.Result{} // encode as [] rather than null
 	text := map[string][]string{}
 	for _, f := range files {
 		content, err := events.Text(f.Content)
@@ -40,10 +40,10 @@ func sarifReport(files []parse.File, problems []workflows.Problem) *sarif.Report
 		}
 		text[f.Name] = strings.Split(string(content), "\n")
 	}
-	seen := map[string]int{} // tells apart problems with the same identity
+	seen := map[string]int{} // distinguishes problems with the same identity
 	for _, p := range problems {
 		lines := text[p.Pos.File]
-		id := identityOf(p, lines)
+		id := problemIdentity(p, lines)
 		seen[id]++
 		run.AddResult(sarifResult(p, slices.Index(rules, p.Code), lines).WithPartialFingerprints(map[string]string{
 			"penstock/v1": fingerprint(p.Pos.File, p.Path, p.Code, p.Message),
@@ -77,10 +77,10 @@ func sarifResult(p workflows.Problem, rule int, lines []string) *sarif.Result {
 		AddLocation(sarif.NewLocation().WithPhysicalLocation(where))
 }
 
-// identityOf identifies a problem by its rule, its file and its path in the document,
-// or the text of its line if it has no path. Other wording and lines added above
-// change nothing.
-func identityOf(p workflows.Problem, lines []string) string {
+// problemIdentity identifies a problem by its code, file and document path, or by
+// the text of its line if it has no path. The result is stable when the message is
+// reworded or lines are added above.
+func problemIdentity(p workflows.Problem, lines []string) string {
 	at := p.Path
 	if at == "" && p.Pos.Line > 0 && p.Pos.Line <= len(lines) {
 		at = "\x00" + strings.TrimSpace(lines[p.Pos.Line-1])
@@ -93,7 +93,7 @@ func fingerprint(parts ...string) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// fileURI is the name of a file as a reference: relative where it is.
+// fileURI converts a file name to a URI reference. Relative names stay relative.
 func fileURI(name string) string {
 	name = filepath.ToSlash(name)
 	if filepath.IsAbs(name) {

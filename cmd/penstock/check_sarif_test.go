@@ -32,7 +32,7 @@ func TestSarifIsValid(t *testing.T) {
 	}
 }
 
-func TestSarifCountsColumnsAsEditorsDo(t *testing.T) {
+func TestSarif_CountsUTF16Columns(t *testing.T) {
 	files := []parse.File{{Name: "dir/w x.yaml", Content: []byte("apiVersion: penstock/v1\nkind: Channel\nmetadata: {name: c, description: 'é 🌊', nmae: d}\n")}}
 	_, problems := parse.Files(files)
 	if len(problems) != 1 {
@@ -47,7 +47,7 @@ func TestSarifCountsColumnsAsEditorsDo(t *testing.T) {
 	}
 }
 
-func TestFingerprintsOutliveWording(t *testing.T) {
+func TestSarif_FingerprintsAreStable(t *testing.T) {
 	const doc = "apiVersion: penstock/v1\nkind: Channel\nmetadata: {name: %s, nmae: d}\n"
 	report := func(above string, reword bool) (prints []string) {
 		t.Helper()

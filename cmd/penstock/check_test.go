@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// definitionsDir writes a directory of n files, each with a workflow of eight
-// states, beside the environments, roles and channels that they share.
-func definitionsDir(t testing.TB, n int) string {
+// writeDefinitionsDir creates a directory of n files, each with an eight-state
+// workflow, plus the environments, roles and channels that they share.
+func writeDefinitionsDir(t testing.TB, n int) string {
 	t.Helper()
 	content, err := os.ReadFile("../../workflows/parse/testdata/good/release.yaml")
 	if err != nil {
@@ -33,9 +33,9 @@ func definitionsDir(t testing.TB, n int) string {
 	return dir
 }
 
-// BenchmarkCheck is penstock check of a directory of 1,000 files.
+// BenchmarkCheck measures penstock check on a directory of 1,000 files.
 func BenchmarkCheck(b *testing.B) {
-	dir := definitionsDir(b, 1000)
+	dir := writeDefinitionsDir(b, 1000)
 	for b.Loop() {
 		if code := newApp(strings.NewReader(""), io.Discard, os.Stderr).execute(context.Background(), []string{"check", dir}); code != 0 {
 			b.Fatalf("exit %d", code)
@@ -43,8 +43,8 @@ func BenchmarkCheck(b *testing.B) {
 	}
 }
 
-func TestABadFileNeitherHidesNorStopsAGoodOne(t *testing.T) {
-	dir := definitionsDir(t, 20)
+func TestCheck_InvalidFilesDoNotAffectOthers(t *testing.T) {
+	dir := writeDefinitionsDir(t, 20)
 	for name, text := range map[string]string{
 		"a-broken.yaml":  "apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: broken}\nspec: {initial: [\n",
 		"m-not-text.yml": "\xff\xfe\x00",
@@ -54,7 +54,7 @@ func TestABadFileNeitherHidesNorStopsAGoodOne(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got := penstock(t, "check", dir)
+	got := runCLI(t, "check", dir)
 	if got.code != exitUsage || !strings.Contains(got.stderr, "(24 files, 24 good definitions)") {
 		t.Errorf("exit %d, %s", got.code, got.stderr)
 	}

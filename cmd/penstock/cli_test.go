@@ -25,7 +25,7 @@ const (
 
 func ago(d time.Duration) time.Time { return now.Add(-d) }
 
-// waitingRun is a run that waits for a second approver.
+// waitingRun returns a run that is waiting for a second approver.
 func waitingRun() events.RunView {
 	return events.RunView{ID: runID, Workflow: "checkout-release", Definition: "sha256:" + strings.Repeat("ab", 32),
 		Origin: &events.Origin{Source: repository, File: "penstock/release.yaml", Commit: strings.Repeat("1f2e", 10), Author: "ana@acme.example"},
@@ -40,11 +40,11 @@ func waitingRun() events.RunView {
 					"scan": map[string]any{"findings": []any{map[string]any{"rule": "CVE-2026-1", "title": "a long story"}}}}},
 			{State: "approve", Visit: 1, EnteredAt: ago(10 * time.Minute)},
 		},
-		Waiting: []events.WaitReason{approvalReason("1 release-manager")}, Doing: events.DoingPeople, You: true,
+		Waiting: []events.WaitReason{approvalWaitReason("1 release-manager")}, Doing: events.DoingPeople, You: true,
 	}
 }
 
-func approvalReason(missing ...string) events.WaitReason {
+func approvalWaitReason(missing ...string) events.WaitReason {
 	return events.WaitReason{State: "approve", What: "approval", Summary: "waits for 1 more approval", Rule: "2 × release-manager, not an author",
 		Missing: missing, Have: []string{"li at 14:55"}, Can: []string{"marta"}, Cannot: []string{"ana: an author of the change"},
 		Since: ptr(ago(10 * time.Minute)), Until: ptr(now.Add(23*time.Hour + 50*time.Minute)), Content: "sha256:" + strings.Repeat("ef", 32),
@@ -61,26 +61,26 @@ func doneRun(outcome string) events.RunView {
 	return r
 }
 
-func TestOutputReadsWithoutAManual(t *testing.T) {
-	f := newFake(t)
+func TestTextOutput_Golden(t *testing.T) {
+	f := newFakeEngine(t)
 	why := events.WhyView{Run: waitingRun(), Short: "waits for 1 more approval by release-manager", Waiting: waitingRun().Waiting}
-	f.gives(events.VerbGet, waitingRun())
-	f.gives(events.VerbWhy, why)
-	f.gives(events.VerbList, events.RunList{Runs: []events.RunView{waitingRun(), doneRun("succeeded"), doneRun("failed")}, Next: "c9"})
-	f.gives(events.VerbStart, waitingRun())
-	f.gives(events.VerbCancel, nil)
-	f.gives(events.VerbDefinitions, events.Definitions{Definitions: []events.Definition{
+	f.stubResults(events.VerbGet, waitingRun())
+	f.stubResults(events.VerbWhy, why)
+	f.stubResults(events.VerbList, events.RunList{Runs: []events.RunView{waitingRun(), doneRun("succeeded"), doneRun("failed")}, Next: "c9"})
+	f.stubResults(events.VerbStart, waitingRun())
+	f.stubResults(events.VerbCancel, nil)
+	f.stubResults(events.VerbDefinitions, events.Definitions{Definitions: []events.Definition{
 		{Kind: "Workflow", Name: "checkout-release", Digest: "sha256:" + strings.Repeat("ab", 32), File: "penstock/release.yaml",
 			Source: repository, Commit: strings.Repeat("1f2e", 10), Author: "ana@acme.example"},
 		{Kind: "Environment", Name: "production", Digest: "sha256:" + strings.Repeat("12", 32), File: "environments.yaml", Source: "folder:/etc/penstock"}}})
-	f.gives(events.VerbServer, events.ServerInfo{Version: "v0.1.0", Instance: "host-1", StartedAt: ago(3 * time.Hour), NATS: "nats://127.0.0.1:4222",
+	f.stubResults(events.VerbServer, events.ServerInfo{Version: "v0.1.0", Instance: "host-1", StartedAt: ago(3 * time.Hour), NATS: "nats://127.0.0.1:4222",
 		HTTP: "http://127.0.0.1:8080", Data: "/var/lib/penstock", Runs: 17, Waiting: 2,
 		EndingCredentials: []events.EndingCredential{{Kind: "worker", Name: "w1", ExpiresAt: now.Add(50 * time.Hour)}}, Sources: []events.DefinitionSource{
 			{Source: repository, Commit: strings.Repeat("1f2e", 10), Author: "ana@acme.example", ReadAt: ptr(ago(time.Hour)), Problems: 2},
 			{Source: "folder:/etc/penstock", ReadAt: ptr(ago(2 * time.Hour)), Error: "lstat /etc/penstock: no such file or directory", Since: ptr(ago(time.Minute))}}, Workers: []events.WorkerInfo{
 			{Hello: events.Hello{Worker: "w1", Kinds: []string{"build", "test"}, Host: "host-2", Busy: 1, Slots: 4, Version: "v0.1.0"}, Pool: "default", SeenAt: ago(4 * time.Second)}}})
-	f.gives(events.VerbVerify, events.Verification{Run: runID, Records: 13, Decisions: 4, Head: strings.Repeat("9a", 32), OK: true})
-	f.gives(events.VerbEnvironments, events.Environments{Environments: []events.EnvironmentView{{Name: "production", Holder: runID, Queue: []string{"aaaa", "bbbb"},
+	f.stubResults(events.VerbVerify, events.Verification{Run: runID, Records: 13, Decisions: 4, Head: strings.Repeat("9a", 32), OK: true})
+	f.stubResults(events.VerbEnvironments, events.Environments{Environments: []events.EnvironmentView{{Name: "production", Holder: runID, Queue: []string{"aaaa", "bbbb"},
 		Artifact: "sha256:" + strings.Repeat("cd", 32), Run: "previous", URL: "http://127.0.0.1:9000", At: ptr(ago(26 * time.Hour)),
 		Commit: strings.Repeat("1f", 20), Instances: 2, Healthy: 1, Restarts: 7}, {Name: "staging", Closed: "frozen: year end", Until: ptr(now.Add(13 * time.Hour)), Drift: "nothing runs"}}})
 	for name, args := range map[string][]string{
@@ -94,13 +94,13 @@ func TestOutputReadsWithoutAManual(t *testing.T) {
 		"status":       {"status"},
 		"verify":       {"audit", "verify", "k3f9"},
 	} {
-		t.Run(name, func(t *testing.T) { golden(t, name, args, penstock(t, args...)) })
+		t.Run(name, func(t *testing.T) { checkGolden(t, name, args, runCLI(t, args...)) })
 	}
 }
 
-func TestRecordsAreShownWithTheirRulesAndEvents(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbRecords, events.Records{Records: []events.StoredRecord{
+func TestAuditShow_PrintsRulesAndEvents(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbRecords, events.Records{Records: []events.StoredRecord{
 		{Seq: 7, Hash: strings.Repeat("0f", 32), Record: json.RawMessage(`{"f":1,"agg":"run","id":"` + runID + `","v":9,"t":1772463600000,
 			"in":{"id":"x","kind":"run.decide","by":"ana","decide":{"id":"x","run":"` + runID + `","state":"approve","decision":"approved","comment":"mine"}},
 			"ans":{"status":"refused","code":"denied","reason":"ana is an author of the change"},
@@ -108,11 +108,11 @@ func TestRecordsAreShownWithTheirRulesAndEvents(t *testing.T) {
 			"ev":[{"type":"dev.penstock.approval.refused.v1","data":{"state":"approve","by":"ana","decision":"approved","reason":"an author of the change"}}],
 			"state":{}}`)}}})
 	args := []string{"audit", "show", "k3f9"}
-	golden(t, "records", args, penstock(t, args...))
+	checkGolden(t, "records", args, runCLI(t, args...))
 }
 
-func TestALongRecordIsShownWhole(t *testing.T) {
-	f := newFake(t)
+func TestAuditShow_FollowsPagination(t *testing.T) {
+	f := newFakeEngine(t)
 	f.handle(events.VerbRecords, func(p json.RawMessage) events.Answer {
 		var q events.GetRun
 		if err := json.Unmarshal(p, &q); err != nil {
@@ -126,45 +126,45 @@ func TestALongRecordIsShownWhole(t *testing.T) {
 		return events.Answer{Status: events.StatusApplied, Result: result}
 	})
 	var list events.Records
-	if err := json.Unmarshal([]byte(penstock(t, "audit", "show", "k3f9", "-o", "json").out), &list); err != nil || len(list.Records) != 3 {
+	if err := json.Unmarshal([]byte(runCLI(t, "audit", "show", "k3f9", "-o", "json").out), &list); err != nil || len(list.Records) != 3 {
 		t.Errorf("%d of 3 records are shown, %v", len(list.Records), err)
 	}
 }
 
-func TestJSONIsTheAnswerOfTheEngine(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbGet, waitingRun())
-	got := penstock(t, "get", "k3f9", "-o", "json")
+func TestJSONOutput_MatchesEngineResponse(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbGet, waitingRun())
+	got := runCLI(t, "get", "k3f9", "-o", "json")
 	var run events.RunView
 	if err := json.Unmarshal([]byte(got.out), &run); err != nil || run.ID != runID || len(run.Path) != 3 {
 		t.Fatalf("got %v, %+v\n%s", err, run, got.out)
 	}
-	f.gives(events.VerbList, events.RunList{})
-	if got := penstock(t, "runs", "-o", "json"); !strings.Contains(got.out, `"runs": []`) {
+	f.stubResults(events.VerbList, events.RunList{})
+	if got := runCLI(t, "runs", "-o", "json"); !strings.Contains(got.out, `"runs": []`) {
 		t.Errorf("no runs: got %s", got.out)
 	}
 }
 
-func TestInputsAreSentAsTextForTheServerToRead(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbStart, waitingRun())
-	got := penstockIn(t, `{"regions":["eu"],"replicas":1}`, "run", "checkout-release", "--inputs", "-", "-i", "replicas=3", "-i", "note=a=b")
-	start := asked[events.StartRun](f, events.VerbStart)
+func TestRun_SendsInputsAsStrings(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbStart, waitingRun())
+	got := runCLIWithStdin(t, `{"regions":["eu"],"replicas":1}`, "run", "checkout-release", "--inputs", "-", "-i", "replicas=3", "-i", "note=a=b")
+	start := lastRequest[events.StartRun](f, events.VerbStart)
 	if got.code != 0 || start.Inputs["replicas"] != "3" || start.Inputs["note"] != "a=b" || len(start.Inputs["regions"].([]any)) != 1 || len(start.ID) != 16 {
 		t.Errorf("exit %d, asked %+v\n%s", got.code, start, got.stderr)
 	}
 	first := start.ID
-	penstock(t, "run", "checkout-release")
-	if again := asked[events.StartRun](f, events.VerbStart).ID; again == first {
+	runCLI(t, "run", "checkout-release")
+	if again := lastRequest[events.StartRun](f, events.VerbStart).ID; again == first {
 		t.Errorf("two starts have the same id %s", first)
 	}
 }
 
-func TestExitCodesTellWhatKindOfFailureItWas(t *testing.T) {
-	f := newFake(t)
-	f.refuses(events.VerbGet, events.CodeNotFound, `there is no run "nope"`)
-	f.refuses(events.VerbStart, events.CodeInvalid, `input "commit" is missing`)
-	f.refuses(events.VerbCancel, events.CodeConflict, "the run has ended")
+func TestExitCodes(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubError(events.VerbGet, events.CodeNotFound, `there is no run "nope"`)
+	f.stubError(events.VerbStart, events.CodeInvalid, `input "commit" is missing`)
+	f.stubError(events.VerbCancel, events.CodeConflict, "the run has ended")
 	f.handle(events.VerbList, func(json.RawMessage) events.Answer {
 		return events.Answer{Status: events.StatusError, Code: events.CodeFull, Reason: "the disk is full"}
 	})
@@ -190,46 +190,46 @@ func TestExitCodesTellWhatKindOfFailureItWas(t *testing.T) {
 		{exitDenied, []string{"auth", "list"}, "needs an administrator's credential"},
 		{exitDenied, []string{"runs", "--credential", "nope.json"}, "no such file"},
 	} {
-		got := penstock(t, c.args...)
+		got := runCLI(t, c.args...)
 		if got.code != c.code || !strings.Contains(got.stderr, c.want) || got.out != "" {
 			t.Errorf("penstock %q: exit %d, want %d with %q\n%s%s", c.args, got.code, c.code, c.want, got.out, got.stderr)
 		}
 	}
 }
 
-func TestStateThatTheRunWasNotInHasNoOutput(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbGet, waitingRun())
-	f.gives(events.VerbOutput, events.Output{})
-	got := penstock(t, "logs", "k3f9", "biuld")
+func TestLogs_UnvisitedState(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbGet, waitingRun())
+	f.stubResults(events.VerbOutput, events.Output{})
+	got := runCLI(t, "logs", "k3f9", "biuld")
 	if got.code != exitNotFound || !strings.Contains(got.stderr, `not in a state "biuld"; it was in: build, verify, approve`) {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
-	got = penstock(t, "logs", "k3f9", "verify.test")
+	got = runCLI(t, "logs", "k3f9", "verify.test")
 	if got.code != 0 || !strings.Contains(got.stderr, "no output of verify.test") {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
 
-func TestOutputThatWasRemovedIsSaidToBe(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbOutput, events.Output{Done: true, RemovedAfter: 14})
-	if got := penstock(t, "logs", "k3f9"); got.code != 0 || !strings.Contains(got.stderr, "no output any more: output is removed after 14 days") {
+func TestLogs_ReportsDeletedOutput(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbOutput, events.Output{Done: true, RemovedAfter: 14})
+	if got := runCLI(t, "logs", "k3f9"); got.code != 0 || !strings.Contains(got.stderr, "no output any more: output is removed after 14 days") {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
 
-func TestPublisherThatAsksIsDenied(t *testing.T) {
-	newFake(t).as(bus.KindPublisher, "git")
+func TestPublisherCredential_CannotRead(t *testing.T) {
+	newFakeEngine(t).useCredential(bus.KindPublisher, "git")
 	for _, args := range [][]string{{"runs"}, {"events", "follow"}} {
-		got := penstock(t, args...)
+		got := runCLI(t, args...)
 		if got.code != exitDenied || !strings.Contains(got.stderr, `publisher "git"`) {
 			t.Errorf("%q: exit %d\n%s", args, got.code, got.stderr)
 		}
 	}
 }
 
-func TestProgramOfAWorkerIsFoundFromWhereItWasStarted(t *testing.T) {
+func TestFindProgram_ResolvesRelativePath(t *testing.T) {
 	t.Chdir(t.TempDir())
 	if err := os.WriteFile("migrate.exe", []byte("#!/bin/sh\n"), 0o755); err != nil {
 		t.Fatal(err)
@@ -244,51 +244,51 @@ func TestProgramOfAWorkerIsFoundFromWhereItWasStarted(t *testing.T) {
 	}
 }
 
-func TestAnEnvironmentIsHeldAndTheGlassBroken(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbEnvHold, nil)
-	f.gives(events.VerbEnvUnhold, nil)
-	f.gives(events.VerbGet, waitingRun())
-	f.gives(events.VerbBreakGlass, nil)
-	got := penstock(t, "environments", "hold", "production", "--until", "2h", "-m", "an incident")
-	h := asked[events.HoldEnvironment](f, events.VerbEnvHold)
+func TestHoldAndBreakGlass(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbEnvHold, nil)
+	f.stubResults(events.VerbEnvUnhold, nil)
+	f.stubResults(events.VerbGet, waitingRun())
+	f.stubResults(events.VerbBreakGlass, nil)
+	got := runCLI(t, "environments", "hold", "production", "--until", "2h", "-m", "an incident")
+	h := lastRequest[events.HoldEnvironment](f, events.VerbEnvHold)
 	if got.code != 0 || got.out != "production is held (record 14)\n" || h.Environment != "production" || h.Reason != "an incident" || !h.Until.Equal(now.Add(2*time.Hour)) || h.ID == "" {
 		t.Errorf("hold: exit %d, asked %+v\n%s%s", got.code, h, got.out, got.stderr)
 	}
-	if got := penstock(t, "environments", "hold", "production", "--until", "soon"); got.code != exitUsage {
+	if got := runCLI(t, "environments", "hold", "production", "--until", "soon"); got.code != exitUsage {
 		t.Errorf("until soon: exit %d, %s", got.code, got.stderr)
 	}
-	got = penstock(t, "environments", "unhold", "production", "--hold", h.ID)
-	if u := asked[events.HoldEnvironment](f, events.VerbEnvUnhold); got.code != 0 || u.Hold != h.ID {
+	got = runCLI(t, "environments", "unhold", "production", "--hold", h.ID)
+	if u := lastRequest[events.HoldEnvironment](f, events.VerbEnvUnhold); got.code != 0 || u.Hold != h.ID {
 		t.Errorf("unhold: exit %d, asked %+v", got.code, u)
 	}
-	if got := penstock(t, "break-glass", "k3f9", "production"); got.code != exitUsage || !strings.Contains(got.stderr, "needs a reason") {
+	if got := runCLI(t, "break-glass", "k3f9", "production"); got.code != exitUsage || !strings.Contains(got.stderr, "needs a reason") {
 		t.Errorf("without a reason: exit %d, %s", got.code, got.stderr)
 	}
-	got = penstock(t, "break-glass", "k3f9", "production", "-m", "the shop is down")
-	if b := asked[events.BreakGlass](f, events.VerbBreakGlass); got.code != 0 || b.Run != waitingRun().ID || b.Environment != "production" || b.Reason == "" {
+	got = runCLI(t, "break-glass", "k3f9", "production", "-m", "the shop is down")
+	if b := lastRequest[events.BreakGlass](f, events.VerbBreakGlass); got.code != 0 || b.Run != waitingRun().ID || b.Environment != "production" || b.Reason == "" {
 		t.Errorf("exit %d, asked %+v\n%s", got.code, b, got.stderr)
 	}
 }
 
-func TestAddressInUseHasAHint(t *testing.T) {
+func TestServer_AddressInUseHint(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer taken.Close()
-	t.Setenv("XDG_STATE_HOME", t.TempDir()) // which servers run here is not asked
-	got := penstock(t, "server", "--data", t.TempDir(), "--listen", taken.Addr().String(), "--http", "none", "--no-remember")
+	t.Setenv("XDG_STATE_HOME", t.TempDir()) // hide any real local servers
+	got := runCLI(t, "server", "--data", t.TempDir(), "--listen", taken.Addr().String(), "--http", "none", "--no-remember")
 	if got.code != exitFailed || !strings.Contains(got.stderr, "hint: other addresses: --listen") {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
 
-func TestErrorsAreJSONWithJSONOutput(t *testing.T) {
-	f := newFake(t)
-	f.refuses(events.VerbGet, events.CodeNotFound, "there is no such run")
+func TestJSONOutput_Errors(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubError(events.VerbGet, events.CodeNotFound, "there is no such run")
 	for _, args := range [][]string{{"get", "nope", "-o", "json"}, {"get", "--nope", "-ojson"}} {
-		got := penstock(t, args...)
+		got := runCLI(t, args...)
 		var e struct {
 			Error struct {
 				Code, Message string
@@ -301,51 +301,51 @@ func TestErrorsAreJSONWithJSONOutput(t *testing.T) {
 	}
 }
 
-func TestNoAnswerInTimeExitsWith5(t *testing.T) {
-	f := newFake(t)
+func TestRequestTimeout_ExitsWith5(t *testing.T) {
+	f := newFakeEngine(t)
 	f.handle(events.VerbGet, func(json.RawMessage) events.Answer { return events.Answer{Status: events.StatusBusy, RetryAfter: 10} })
-	got := penstock(t, "get", "x", "--timeout", "200ms")
+	got := runCLI(t, "get", "x", "--timeout", "200ms")
 	if got.code != exitTimeout || !strings.Contains(got.stderr, "use a longer --timeout") {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
 
-func TestNoServerIsSaidInWords(t *testing.T) {
-	f := newFake(t)
+func TestUnreachableServer_Hint(t *testing.T) {
+	f := newFakeEngine(t)
 	f.url = "nats://127.0.0.1:1"
-	f.as(bus.KindUser, "marta")
-	got := penstock(t, "runs")
+	f.useCredential(bus.KindUser, "marta")
+	got := runCLI(t, "runs")
 	if got.code != exitFailed || !strings.Contains(got.stderr, "hint: start it: penstock server") {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
 
-func TestTextOfOthersCannotSteerTheTerminal(t *testing.T) {
-	f := newFake(t)
+func TestGet_StripsControlChars(t *testing.T) {
+	f := newFakeEngine(t)
 	run := waitingRun()
 	run.Title = "fine\x1b[2J\u202etxet\r\nRun: other"
-	f.gives(events.VerbGet, run)
-	got := penstock(t, "get", "k3f9")
+	f.stubResults(events.VerbGet, run)
+	got := runCLI(t, "get", "k3f9")
 	if strings.ContainsAny(got.out, "\x1b\u202e\r") || !strings.Contains(got.out, "finetxet Run: other\n") {
 		t.Errorf("got %q", got.out)
 	}
 }
 
-func TestOutputIsShownAsATerminalWouldShowIt(t *testing.T) {
+func TestApplyCarriageReturns(t *testing.T) {
 	const bar = "\x1b[32mPASS\x1b[0m\r\n 10%\r 50%\r100%\r\ndone\r"
-	if got := clean(overwritten(bar)); got != "PASS\n100%\ndone" {
+	if got := stripControlChars(applyCarriageReturns(bar)); got != "PASS\n100%\ndone" {
 		t.Errorf("got %q", got)
 	}
 }
 
-func TestInputsOfAFileAreTakenAsTheyWereSaved(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbStart, waitingRun())
+func TestRun_InputsFileEncodings(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbStart, waitingRun())
 	for text, want := range map[string]string{"null": `map[a:"b"]`, "\ufeff{\"to\": 20261218153012345}": `map[a:"b" to:20261218153012345]`} {
-		if got := penstockIn(t, text, "run", "release", "--inputs", "-", "--input", "a=b"); got.code != exitOK {
+		if got := runCLIWithStdin(t, text, "run", "release", "--inputs", "-", "--input", "a=b"); got.code != exitOK {
 			t.Errorf("%q: exit code %d, %s", text, got.code, got.stderr)
 		}
-		sent := asked[struct {
+		sent := lastRequest[struct {
 			Inputs map[string]json.RawMessage `json:"inputs"`
 		}](f, events.VerbStart)
 		if got := fmt.Sprintf("%s", sent.Inputs); got != want {
@@ -353,88 +353,88 @@ func TestInputsOfAFileAreTakenAsTheyWereSaved(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{{"--inputs", "-"}, {"--input", "name=J\xfcrgen"}} {
-		if got := penstockIn(t, "{\"name\": \"J\xfcrgen\"}", append([]string{"run", "release"}, args...)...); got.code != exitUsage || !strings.Contains(got.stderr, "UTF-8") {
+		if got := runCLIWithStdin(t, "{\"name\": \"J\xfcrgen\"}", append([]string{"run", "release"}, args...)...); got.code != exitUsage || !strings.Contains(got.stderr, "UTF-8") {
 			t.Errorf("%q: exit code %d, %s", args, got.code, got.stderr)
 		}
 	}
 }
 
-func TestDefinitionsAreSentAsTheyWereWritten(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbApply, events.Applied{})
-	if got := penstockIn(t, "\xff\xfe#\x00\xfc\x00", "apply", "-f", "-"); got.code != exitOK {
+func TestApply_FileEncodings(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbApply, events.Applied{})
+	if got := runCLIWithStdin(t, "\xff\xfe#\x00\xfc\x00", "apply", "-f", "-"); got.code != exitOK {
 		t.Errorf("UTF-16: exit code %d, %s", got.code, got.stderr)
 	}
-	if sent := asked[events.Apply](f, events.VerbApply); len(sent.Files) != 1 || sent.Files[0].Content != "#ü" {
+	if sent := lastRequest[events.Apply](f, events.VerbApply); len(sent.Files) != 1 || sent.Files[0].Content != "#ü" {
 		t.Errorf("sent %+v", sent)
 	}
-	if got := penstockIn(t, "#\xfc", "apply", "-f", "-"); got.code != exitUsage || !strings.Contains(got.stderr, "not UTF-8: line 1") {
+	if got := runCLIWithStdin(t, "#\xfc", "apply", "-f", "-"); got.code != exitUsage || !strings.Contains(got.stderr, "not UTF-8: line 1") {
 		t.Errorf("Windows-1252: exit code %d, %s", got.code, got.stderr)
 	}
 }
 
-func TestAKeyThatIsThereTwiceIsRefused(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbStart, waitingRun())
+func TestDuplicateJSONKeysAreRejected(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbStart, waitingRun())
 	const once = `{"a": [{"b": 1}, {"b": {"a": 2}}], "b": []}`
-	if got := penstockIn(t, once, "run", "release", "--inputs", "-"); got.code != exitOK {
+	if got := runCLIWithStdin(t, once, "run", "release", "--inputs", "-"); got.code != exitOK {
 		t.Errorf("%s: exit code %d, %s", once, got.code, got.stderr)
 	}
 	const twice = "{\"specversion\": \"1.0\", \"id\": \"1\", \"source\": \"s\", \"type\": \"t\",\n\"data\": [{\"to\": 1,\n\"to\": 2}]}"
 	for _, args := range [][]string{{"run", "release", "--inputs", "-"}, {"events", "publish", "-"}, {"events", "publish", "--type", "t", "--data-json", twice}} {
-		if got := penstockIn(t, twice, args...); got.code != exitUsage || !strings.Contains(got.stderr, `line 3: the key "to" is there twice`) {
+		if got := runCLIWithStdin(t, twice, args...); got.code != exitUsage || !strings.Contains(got.stderr, `line 3: the key "to" is there twice`) {
 			t.Errorf("%q: exit code %d, %s", args, got.code, got.stderr)
 		}
 	}
 }
 
-func TestCredentialOfAPrincipalIsWrittenForItsOwnerOnly(t *testing.T) {
-	f := newFake(t)
-	f.as(bus.KindAdmin, "admin")
-	f.gives(events.VerbAuthAdd, bus.Credential{URL: f.url, User: "marta", Password: "secret", Kind: bus.KindUser, Name: "marta"})
-	f.gives(events.VerbAuthRevoke, nil)
-	f.gives(events.VerbAuthList, events.Principals{Roles: map[string][]string{"marta": {"auditor", "lead"}}, Principals: []events.Principal{
+func TestAuth_AddListRevoke(t *testing.T) {
+	f := newFakeEngine(t)
+	f.useCredential(bus.KindAdmin, "admin")
+	f.stubResults(events.VerbAuthAdd, bus.Credential{URL: f.url, User: "marta", Password: "secret", Kind: bus.KindUser, Name: "marta"})
+	f.stubResults(events.VerbAuthRevoke, nil)
+	f.stubResults(events.VerbAuthList, events.Principals{Roles: map[string][]string{"marta": {"auditor", "lead"}}, Principals: []events.Principal{
 		{Kind: "user", Name: "kim", CreatedAt: ago(15 * 24 * time.Hour), ExpiresAt: ago(24 * time.Hour)},
 		{Kind: "user", Name: "marta", CreatedAt: ago(time.Hour), ExpiresAt: now.Add(13 * 24 * time.Hour), LastUsedAt: ago(5 * time.Minute)},
 		{Kind: "worker", Name: "w1", Pool: "default", CreatedAt: ago(50 * time.Hour)}}})
 	out := filepath.Join(t.TempDir(), "marta.json")
-	got := penstock(t, "auth", "user", "add", "marta", "--out", out)
+	got := runCLI(t, "auth", "user", "add", "marta", "--out", out)
 	info, err := os.Stat(out)
 	if got.code != 0 || err != nil || info.Mode().Perm() != 0o600 || strings.Contains(got.out+got.stderr, "secret") {
 		t.Fatalf("exit %d, %v, %v\n%s%s", got.code, err, info, got.out, got.stderr)
 	}
-	if add := asked[events.AddPrincipal](f, events.VerbAuthAdd); add.Kind != "user" || add.Name != "marta" {
+	if add := lastRequest[events.AddPrincipal](f, events.VerbAuthAdd); add.Kind != "user" || add.Name != "marta" {
 		t.Errorf("asked %+v", add)
 	}
-	if got := penstock(t, "auth", "user", "add", "marta", "--out", out); got.code != exitUsage || !strings.Contains(got.stderr, "--force replaces it") {
+	if got := runCLI(t, "auth", "user", "add", "marta", "--out", out); got.code != exitUsage || !strings.Contains(got.stderr, "--force replaces it") {
 		t.Errorf("a file that is there: exit %d\n%s", got.code, got.stderr)
 	}
 	args := []string{"auth", "list"}
-	golden(t, "auth-list", args, penstock(t, args...))
-	if got := penstock(t, "auth", "worker", "list"); strings.Contains(got.out, "marta") || !strings.Contains(got.out, "w1") {
+	checkGolden(t, "auth-list", args, runCLI(t, args...))
+	if got := runCLI(t, "auth", "worker", "list"); strings.Contains(got.out, "marta") || !strings.Contains(got.out, "w1") {
 		t.Errorf("workers: %s", got.out)
 	}
-	penstock(t, "auth", "publisher", "revoke", "git")
-	if r := asked[events.RevokePrincipal](f, events.VerbAuthRevoke); r.Kind != "publisher" || r.Name != "git" {
+	runCLI(t, "auth", "publisher", "revoke", "git")
+	if r := lastRequest[events.RevokePrincipal](f, events.VerbAuthRevoke); r.Kind != "publisher" || r.Name != "git" {
 		t.Errorf("asked %+v", r)
 	}
 }
 
-func TestServerThatWasStartedLastIsRemembered(t *testing.T) {
-	f := newFake(t)
+func TestCredential_FindsLastStartedServer(t *testing.T) {
+	f := newFakeEngine(t)
 	t.Setenv("PENSTOCK_CREDENTIAL", "")
 	t.Chdir(t.TempDir())
-	if got := penstock(t, "credential"); got.code != exitDenied || !strings.Contains(got.stderr, "hint: start your own server: penstock server") {
+	if got := runCLI(t, "credential"); got.code != exitDenied || !strings.Contains(got.stderr, "hint: start your own server: penstock server") {
 		t.Fatalf("without any: exit %d\n%s", got.code, got.stderr)
 	}
 	if err := rememberServer(filepath.Join(f.dir, "marta.json")); err != nil {
 		t.Fatal(err)
 	}
-	got := penstock(t, "credential", "-o", "json")
+	got := runCLI(t, "credential", "-o", "json")
 	if got.code != 0 || !strings.Contains(got.out, `"from": "the server that was started last"`) {
 		t.Errorf("exit %d\n%s%s", got.code, got.out, got.stderr)
 	}
-	pointer, err := serverPointer()
+	pointer, err := lastServerFile()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -444,13 +444,13 @@ func TestServerThatWasStartedLastIsRemembered(t *testing.T) {
 	if err := os.Remove(filepath.Join(f.dir, "marta.json")); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		t.Fatal(err)
 	}
-	if got := penstock(t, "runs"); got.code != exitDenied || !strings.Contains(got.stderr, "marta.json") {
+	if got := runCLI(t, "runs"); got.code != exitDenied || !strings.Contains(got.stderr, "marta.json") {
 		t.Errorf("a server that has gone: exit %d\n%s", got.code, got.stderr)
 	}
 }
 
-func TestApplyPrunesOnlyWhenThatIsMeant(t *testing.T) {
-	f := newFake(t)
+func TestApply_PruneRequiresConfirmation(t *testing.T) {
+	f := newFakeEngine(t)
 	file := filepath.Join(f.dir, "release.yaml")
 	if err := os.WriteFile(file, []byte("kind: Workflow\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -460,24 +460,24 @@ func TestApplyPrunesOnlyWhenThatIsMeant(t *testing.T) {
 		if req := (events.Apply{}); json.Unmarshal(p, &req) == nil && req.Prune {
 			a.Definitions = append(a.Definitions, events.Definition{Kind: "Channel", Name: "old", Change: "removed"})
 		}
-		return applied(t, a)
+		return appliedAnswer(t, a)
 	})
-	got := penstock(t, "apply", "-f", file, "--prune")
-	if got.code != exitUsage || !strings.Contains(got.stderr, "1 definition would be removed: Channel/old") || !asked[events.Apply](f, events.VerbApply).DryRun {
+	got := runCLI(t, "apply", "-f", file, "--prune")
+	if got.code != exitUsage || !strings.Contains(got.stderr, "1 definition would be removed: Channel/old") || !lastRequest[events.Apply](f, events.VerbApply).DryRun {
 		t.Errorf("without --yes: exit %d, %s", got.code, got.stderr)
 	}
-	got = penstock(t, "apply", "-f", file, "--prune", "--yes", "--source", "checkout")
-	if req := asked[events.Apply](f, events.VerbApply); got.code != 0 || req.DryRun || !req.Prune || req.Source != "checkout" || !strings.Contains(got.out, "removed") {
+	got = runCLI(t, "apply", "-f", file, "--prune", "--yes", "--source", "checkout")
+	if req := lastRequest[events.Apply](f, events.VerbApply); got.code != 0 || req.DryRun || !req.Prune || req.Source != "checkout" || !strings.Contains(got.out, "removed") {
 		t.Errorf("with --yes: exit %d, %s, asked %+v", got.code, got.stderr, req)
 	}
-	got = penstock(t, "apply", "-f", file)
-	if req := asked[events.Apply](f, events.VerbApply); got.code != 0 || req.DryRun || req.Prune || req.Source != file {
+	got = runCLI(t, "apply", "-f", file)
+	if req := lastRequest[events.Apply](f, events.VerbApply); got.code != 0 || req.DryRun || req.Prune || req.Source != file {
 		t.Errorf("without --prune: exit %d, %s, asked %+v", got.code, got.stderr, req)
 	}
 }
 
-func TestApplyAsksBeforeSomethingIsRemovedOrWeakened(t *testing.T) {
-	f := newFake(t)
+func TestApply_ConfirmsRemovalOrWeakening(t *testing.T) {
+	f := newFakeEngine(t)
 	created := events.Definition{Kind: "Workflow", Name: "release", Change: "created"}
 	weaker := events.Meaning{Text: "Workflow release, approve: quorum lowered", Weaker: true}
 	for name, c := range map[string]struct {
@@ -491,47 +491,47 @@ func TestApplyAsksBeforeSomethingIsRemovedOrWeakened(t *testing.T) {
 		"something is weakened": {events.Applied{Definitions: []events.Definition{created}, Meaning: []events.Meaning{weaker}}, "\n", false, "! weaker: Workflow release, approve: quorum lowered"},
 		"that is meant":         {events.Applied{Definitions: []events.Definition{created}, Meaning: []events.Meaning{weaker}}, "y\n", true, "apply? [y/N]"},
 	} {
-		f.gives(events.VerbApply, c.would)
+		f.stubResults(events.VerbApply, c.would)
 		var stderr bytes.Buffer
 		a := newApp(strings.NewReader(c.answer), io.Discard, &stderr)
-		err := a.apply(t.Context(), events.Apply{Files: []events.SourceFile{{Name: "x"}}}, false, false, true)
+		err := a.applyDefinitions(t.Context(), events.Apply{Files: []events.SourceFile{{Name: "x"}}}, false, false, true)
 		a.disconnect()
-		if sent := !asked[events.Apply](f, events.VerbApply).DryRun; sent != c.sent || (err == nil) != c.sent || !strings.Contains(stderr.String(), c.shown) {
+		if sent := !lastRequest[events.Apply](f, events.VerbApply).DryRun; sent != c.sent || (err == nil) != c.sent || !strings.Contains(stderr.String(), c.shown) {
 			t.Errorf("%s: sent %v, %v\n%s", name, sent, err, &stderr)
 		}
 	}
 }
 
-func TestWhatWasMeantByARunIsSaid(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbDefinitions, events.Definitions{Definitions: []events.Definition{{Kind: "Workflow", Name: "release"}}})
-	f.refuses(events.VerbStart, events.CodeNotFound, `there is no workflow "relase"`)
-	if got := penstock(t, "run", "relase"); got.code != exitNotFound || !strings.Contains(got.stderr, "hint: did you mean release?") {
+func TestRun_SuggestsWorkflowAndFullCommit(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbDefinitions, events.Definitions{Definitions: []events.Definition{{Kind: "Workflow", Name: "release"}}})
+	f.stubError(events.VerbStart, events.CodeNotFound, `there is no workflow "relase"`)
+	if got := runCLI(t, "run", "relase"); got.code != exitNotFound || !strings.Contains(got.stderr, "hint: did you mean release?") {
 		t.Errorf("a workflow: exit %d\n%s", got.code, got.stderr)
 	}
 	t.Chdir(t.TempDir())
-	git(".", "init", "--quiet")
-	git(".", "-c", "user.name=ana", "-c", "user.email=ana@acme.example", "commit", "--quiet", "--allow-empty", "--message", "one")
-	full := git(".", "rev-parse", "HEAD")
+	gitOutput(".", "init", "--quiet")
+	gitOutput(".", "-c", "user.name=ana", "-c", "user.email=ana@acme.example", "commit", "--quiet", "--allow-empty", "--message", "one")
+	full := gitOutput(".", "rev-parse", "HEAD")
 	if full == "" {
 		t.Skip("needs git")
 	}
-	f.refuses(events.VerbStart, events.CodeInvalid, `workflow release: input "commit": "`+full[:7]+`" does not match the pattern ^[0-9a-f]{40}$`)
-	if got := penstock(t, "run", "release", "-i", "commit="+full[:7]); got.code != exitUsage || !strings.Contains(got.stderr, "the whole hash: --input commit="+full+"\n") {
+	f.stubError(events.VerbStart, events.CodeInvalid, `workflow release: input "commit": "`+full[:7]+`" does not match the pattern ^[0-9a-f]{40}$`)
+	if got := runCLI(t, "run", "release", "-i", "commit="+full[:7]); got.code != exitUsage || !strings.Contains(got.stderr, "the whole hash: --input commit="+full+"\n") {
 		t.Errorf("a short commit: exit %d\n%s", got.code, got.stderr)
 	}
 }
 
-func TestWhatAFailedCommandPrintedIsShownOnceLineByLine(t *testing.T) {
-	f := newFake(t)
+func TestWatch_PrintsErrorOutputOnce(t *testing.T) {
+	f := newFakeEngine(t)
 	failed := &events.TaskError{Code: "exit_1", Message: "exit code 1\nFAIL TestCart\nwant 3, got 4"}
-	f.pages([]events.Event{
-		happened(t, 1, events.TaskFinished, events.Happening{State: "verify", Kind: "command", Outcome: "failed", Error: failed}),
-		happened(t, 2, events.StateLeft, events.Happening{State: "verify", Outcome: "failed", To: "stopped", Error: failed}),
-		happened(t, 3, events.RunFinished, events.Happening{State: "stopped", Outcome: "failed", Error: failed}),
+	f.stubEventPages([]events.Event{
+		newRunEvent(t, 1, events.TaskFinished, events.Happening{State: "verify", Kind: "command", Outcome: "failed", Error: failed}),
+		newRunEvent(t, 2, events.StateLeft, events.Happening{State: "verify", Outcome: "failed", To: "stopped", Error: failed}),
+		newRunEvent(t, 3, events.RunFinished, events.Happening{State: "stopped", Outcome: "failed", Error: failed}),
 	}, 20)
-	f.ends("failed", 1)
-	got := penstock(t, "watch", "k3f9")
+	f.stubRunEndsAfter("failed", 1)
+	got := runCLI(t, "watch", "k3f9")
 	if strings.Count(got.out, "want 3, got 4") != 1 || !strings.Contains(got.out, "command task failed [exit_1] exit code 1\n    | FAIL TestCart\n    | want 3, got 4\n") || strings.Count(got.out, "[exit_1]") != 3 {
 		t.Errorf("exit %d\n%s", got.code, got.out)
 	}

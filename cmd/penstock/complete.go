@@ -13,17 +13,17 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// completers list what may stand for a word in a usage line, or for the value of
-// a flag that names it so: get RUN, --run RUN.
+// completers maps a placeholder in a usage line or flag description, such as RUN, to
+// its completer.
 var completers = map[string]completer{
 	"RUN": completeRuns, "WORKFLOW": completeWorkflows, "ENVIRONMENT": completeEnvironments, "FLAG": completeFlags, "CHANNEL": completeChannels,
 }
 
-// declare derives from the usage line of a command, and of those below it, which
-// arguments it takes, and how a shell completes them and the values of its flags.
-// What a command says itself stays.
-func (a *app) declare(c *cobra.Command) {
-	names, known := argumentsOf(c), []completer{}
+// configureArgsAndCompletion derives argument validation and shell completion for c
+// and its subcommands from their usage lines and flag descriptions. It keeps
+// anything that a command sets explicitly.
+func (a *app) configureArgsAndCompletion(c *cobra.Command) {
+	names, known := positionalArgNames(c), []completer{}
 	for _, name := range names {
 		name, _, _ = strings.Cut(strings.Trim(name, "[]."), "|")
 		if completers[name] == nil {
@@ -34,34 +34,35 @@ func (a *app) declare(c *cobra.Command) {
 	switch {
 	case c.Args != nil:
 	case c.HasSubCommands() && len(names) == 0:
-		c.Args, c.SuggestionsMinimumDistance = noArguments, 2
+		c.Args, c.SuggestionsMinimumDistance = rejectUnknownSubcommand, 2
 	default:
-		c.Args = args(names...)
+		c.Args = expectArgs(names...)
 	}
 	if c.ValidArgsFunction == nil && len(known) > 0 {
-		c.ValidArgsFunction = a.complete(known...)
+		c.ValidArgsFunction = a.completeArgs(known...)
 	}
 	c.Flags().VisitAll(func(f *pflag.Flag) {
 		if name, _ := pflag.UnquoteUsage(f); completers[name] != nil {
-			_ = c.RegisterFlagCompletionFunc(f.Name, a.completeFlag(completers[name])) // unless it has its own
+			_ = c.RegisterFlagCompletionFunc(f.Name, a.completeFlag(completers[name])) // fails if the flag already has one
 		}
 	})
 	for _, sub := range c.Commands() {
-		a.declare(sub)
+		a.configureArgsAndCompletion(sub)
 	}
 }
 
-// noArguments is for a command that has others below it: an argument may be one
-// of them, misspelled.
-func noArguments(cmd *cobra.Command, given []string) error {
+// rejectUnknownSubcommand validates the arguments of a parent command, where any
+// argument is probably a misspelled subcommand.
+func rejectUnknownSubcommand(cmd *cobra.Command, given []string) error {
 	if len(given) > 0 {
-		return unknownCommand(cmd, given[0])
+		return unknownCommandError(cmd, given[0])
 	}
 	return nil
 }
 
-// argumentsOf are the words of a usage line before the first flag.
-func argumentsOf(c *cobra.Command) (names []string) {
+// positionalArgNames returns the placeholders in c's usage line before the first
+// flag.
+func positionalArgNames(c *cobra.Command) (names []string) {
 	for _, name := range strings.Fields(c.Use)[1:] {
 		if strings.HasPrefix(name, "-") {
 			break
@@ -71,17 +72,17 @@ func argumentsOf(c *cobra.Command) (names []string) {
 	return names
 }
 
-// completeTimeout is how long a shell may wait for a list from the server.
+// completeTimeout is how long shell completion waits for the server.
 const completeTimeout = 2 * time.Second
 
-// completer lists what may stand as an argument; before holds the arguments
-// in front of it. Each line is a value, a tab and a description. Without an answer
-// of the server there is nothing to complete.
+// completer returns the completion candidates for an argument, given the preceding
+// arguments. Each candidate is a value, optionally followed by a tab and a
+// description. It returns nothing if the server does not respond.
 type completer func(ctx context.Context, a *app, before []string) []string
 
-// complete makes shell completion of positional arguments, one completer for
-// each. It never prints: without a server there is nothing to complete.
-func (a *app) complete(positions ...completer) cobra.CompletionFunc {
+// completeArgs returns a completion function with one completer for each positional
+// argument. It never prints errors.
+func (a *app) completeArgs(positions ...completer) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, before []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		if len(before) >= len(positions) {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -95,31 +96,31 @@ func (a *app) complete(positions ...completer) cobra.CompletionFunc {
 			defer quiet.disconnect()
 			found <- positions[len(before)](ctx, &quiet, before)
 		}()
-		var fit []string
+		var matches []string
 		select {
 		case list := <-found:
 			for _, line := range list {
 				if strings.HasPrefix(line, prefix) {
-					fit = append(fit, line)
+					matches = append(matches, line)
 				}
 			}
 		case <-ctx.Done():
 		}
-		return fit, cobra.ShellCompDirectiveNoFileComp
+		return matches, cobra.ShellCompDirectiveNoFileComp
 	}
 }
 
-// completeFlag completes the value of a flag.
+// completeFlag returns a completion function for a flag value.
 func (a *app) completeFlag(c completer) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		return a.complete(c)(cmd, nil, prefix)
+		return a.completeArgs(c)(cmd, nil, prefix)
 	}
 }
 
 func completeRuns(ctx context.Context, a *app, _ []string) (out []string) {
 	page, _ := fetch[events.RunList](ctx, a, events.VerbList, events.ListRuns{Limit: 100})
 	for _, r := range page.Runs {
-		out = append(out, r.ID+"\t"+oneLine(join(r.Workflow, status(r), r.State)))
+		out = append(out, r.ID+"\t"+oneLine(joinWords(r.Workflow, displayStatus(r), r.State)))
 	}
 	return out
 }
@@ -164,11 +165,12 @@ func completeEnvironments(ctx context.Context, a *app, _ []string) (out []string
 	return out
 }
 
-func completeShown(ctx context.Context, a *app, before []string) []string {
+func completeShowArgs(ctx context.Context, a *app, before []string) []string {
 	return append(completeWorkflows(ctx, a, before), completeDocuments(ctx, a, before)...)
 }
 
-// completeDocuments lists kinds, and definitions by kind and name.
+// completeDocuments returns the definition kinds and the Kind/name of each
+// definition.
 func completeDocuments(ctx context.Context, a *app, _ []string) (out []string) {
 	list, _ := fetch[events.Definitions](ctx, a, events.VerbDefinitions, nil)
 	out = workflows.Kinds()

@@ -13,12 +13,12 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// forgeKinds are what connect connects.
-var forgeKinds = []string{"github", "gitlab", "gitea", "bitbucket", "webhook"}
+// webhookConnectionKinds are the valid KIND arguments of penstock connect.
+var webhookConnectionKinds = []string{"github", "gitlab", "gitea", "bitbucket", "webhook"}
 
 func (a *app) connectCommand() *cobra.Command {
 	var req events.SetConnection
-	var quiet bool
+	var noComments bool
 	cmd := &cobra.Command{
 		Use:   "connect KIND [REPOSITORY]",
 		Short: "Connect a forge, so that pushes and merges start runs",
@@ -39,37 +39,37 @@ encrypted. env:NAME and file:PATH are read by the server each time instead.`,
   penstock connect webhook --name billing`,
 		Args: func(cmd *cobra.Command, arg []string) error {
 			if len(arg) == 0 {
-				return usagef("%s needs KIND: %s, slack or cdevents", cmd.CommandPath(), strings.Join(forgeKinds, ", ")).withHint("%s --help", cmd.CommandPath())
+				return usagef("%s needs KIND: %s, slack or cdevents", cmd.CommandPath(), strings.Join(webhookConnectionKinds, ", ")).withHint("%s --help", cmd.CommandPath())
 			}
-			return args("KIND", "[REPOSITORY]")(cmd, arg)
+			return expectArgs("KIND", "[REPOSITORY]")(cmd, arg)
 		},
 		ValidArgsFunction: func(_ *cobra.Command, given []string, _ string) ([]string, cobra.ShellCompDirective) {
 			if len(given) > 0 {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
-			return forgeKinds, cobra.ShellCompDirectiveNoFileComp
+			return webhookConnectionKinds, cobra.ShellCompDirectiveNoFileComp
 		},
 		RunE: func(cmd *cobra.Command, arg []string) (err error) {
-			if req.Kind = arg[0]; !slices.Contains(forgeKinds, req.Kind) {
-				return usagef("%s connects %s, slack and cdevents, not %q", cmd.CommandPath(), strings.Join(forgeKinds, ", "), oneLine(req.Kind)).withHint("%s --help", cmd.CommandPath())
+			if req.Kind = arg[0]; !slices.Contains(webhookConnectionKinds, req.Kind) {
+				return usagef("%s connects %s, slack and cdevents, not %q", cmd.CommandPath(), strings.Join(webhookConnectionKinds, ", "), oneLine(req.Kind)).withHint("%s --help", cmd.CommandPath())
 			}
 			if len(arg) > 1 {
-				if req.Repository, err = repositoryOf(arg[1]); err != nil {
+				if req.Repository, err = parseRepositoryArg(arg[1]); err != nil {
 					return err
 				}
 			}
-			if req.Secrets, err = a.connectSecrets(cmd, map[string]string{"token": "token", "secret": "webhook"}); err != nil {
+			if req.Secrets, err = a.readConnectionSecrets(cmd, map[string]string{"token": "token", "secret": "webhook"}); err != nil {
 				return err
 			}
 			if cmd.Flags().Changed("no-comments") {
-				req.NoComments = &quiet
+				req.NoComments = &noComments
 			}
 			return a.asAdmin(cmd, func() error {
 				var set events.ConnectionSet
-				if _, err := a.ask(cmd.Context(), events.VerbConnectionSet, req, &set); err != nil {
+				if _, err := a.sendRequest(cmd.Context(), events.VerbConnectionSet, req, &set); err != nil {
 					return err
 				}
-				return a.printConnected(&set, req.Repository)
+				return a.printConnectResult(&set, req.Repository)
 			})
 		},
 	}
@@ -79,13 +79,13 @@ encrypted. env:NAME and file:PATH are read by the server each time instead.`,
 	f.String("token", "", "token for the API of the forge: `FILE`, - for stdin, env:NAME or file:PATH on the server")
 	f.String("secret", "", "secret that the webhook has already: `FILE`, - for stdin, env:NAME or file:PATH on the server")
 	f.BoolVar(&req.NewSecret, "new-secret", false, "make another secret; webhooks made by hand need it, too")
-	f.BoolVar(&quiet, "no-comments", false, "write no comments on merge requests")
+	f.BoolVar(&noComments, "no-comments", false, "write no comments on merge requests")
 	cmd.AddCommand(a.connectListCommand(), a.connectRemoveCommand(), a.connectSlackCommand(), a.connectCDEventsCommand())
 	return cmd
 }
 
-// repositoryOf takes what people copy: an address, or OWNER/REPO.
-func repositoryOf(text string) (string, error) {
+// parseRepositoryArg returns OWNER/REPO, given either that or a repository URL.
+func parseRepositoryArg(text string) (string, error) {
 	name := strings.TrimSuffix(strings.Trim(text, "/"), ".git")
 	if _, rest, address := strings.Cut(name, "://"); address {
 		_, name, _ = strings.Cut(rest, "/")
@@ -96,8 +96,10 @@ func repositoryOf(text string) (string, error) {
 	return name, nil
 }
 
-// connectSecrets reads the secrets that flags give, or leaves it to the server.
-func (a *app) connectSecrets(cmd *cobra.Command, flags map[string]string) (map[string]string, error) {
+// readConnectionSecrets reads the secrets specified by flags, which maps flag names
+// to secret names. It passes env: and file: references through for the server to
+// resolve.
+func (a *app) readConnectionSecrets(cmd *cobra.Command, flags map[string]string) (map[string]string, error) {
 	secrets := map[string]string{}
 	for flag, name := range flags {
 		from, _ := cmd.Flags().GetString(flag)
@@ -107,7 +109,7 @@ func (a *app) connectSecrets(cmd *cobra.Command, flags map[string]string) (map[s
 		case strings.HasPrefix(from, "env:") || strings.HasPrefix(from, "file:"):
 			secrets[name] = from
 			continue
-		case from != "-" && errors.Is(err, fs.ErrNotExist): // it may be the secret itself, which is not repeated
+		case from != "-" && errors.Is(err, fs.ErrNotExist): // the value may be the secret itself, so do not echo it
 			return nil, usagef("--%s names a file, and there is none of this name", flag).withHint("save the secret to a file, or give it to the server as a variable: --%s env:NAME", flag)
 		}
 		p, err := a.readFile(from)
@@ -123,14 +125,14 @@ func (a *app) connectSecrets(cmd *cobra.Command, flags map[string]string) (map[s
 	return secrets, nil
 }
 
-func (a *app) printConnected(set *events.ConnectionSet, repository string) error {
+func (a *app) printConnectResult(set *events.ConnectionSet, repository string) error {
 	var problem error
 	if w := set.Webhook; w != nil && (!w.Made || !w.Reached && !w.Untold) {
 		text := "the webhook of %s was not made: %s"
 		if w.Made {
 			text = "the webhook of %s is there, but nothing arrives: %s"
 		}
-		f := &failure{exit: exitFailed, code: "failed", message: fmt.Sprintf(text, oneLine(w.Repository), oneLine(w.Problem))}
+		f := &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf(text, oneLine(w.Repository), oneLine(w.Problem))}
 		if problem = f; set.Warning != "" {
 			problem = f.withHint("%s", set.Warning)
 		} else if w.Made {
@@ -147,37 +149,37 @@ func (a *app) printConnected(set *events.ConnectionSet, repository string) error
 	if w := set.Webhook; w != nil && w.Made && problem == nil {
 		fmt.Fprintf(a.stdout, "%s sends its events to the connection %s\n", oneLine(w.Repository), c.Name)
 		if w.Untold {
-			a.note("%s; push something and look: penstock events follow --type 'event.*' --all", oneLine(w.Problem))
+			a.printNote("%s; push something and look: penstock events follow --type 'event.*' --all", oneLine(w.Problem))
 		}
 	}
 	if len(set.Enter) > 0 {
-		a.printForm(set)
+		a.printWebhookSettings(set)
 	}
 	if problem == nil && set.Warning != "" {
-		a.note("warning: %s", set.Warning)
+		a.printNote("warning: %s", set.Warning)
 	}
 	if problem == nil && c.Kind != "webhook" {
-		fmt.Fprintf(a.stdout, "\nA trigger for merges, in a workflow:\n\n%s", triggerFor(cmp.Or(repository, "OWNER/REPO")))
+		fmt.Fprintf(a.stdout, "\nA trigger for merges, in a workflow:\n\n%s", exampleMergeTrigger(cmp.Or(repository, "OWNER/REPO")))
 	}
 	return problem
 }
 
-// printForm prints what to enter at the service.
-func (a *app) printForm(set *events.ConnectionSet) {
-	fmt.Fprintf(a.stdout, "Make a webhook%s:\n\n", prefixed(" at ", oneLine(set.Page)))
+// printWebhookSettings prints the settings for creating the webhook manually.
+func (a *app) printWebhookSettings(set *events.ConnectionSet) {
+	fmt.Fprintf(a.stdout, "Make a webhook%s:\n\n", prefixIfSet(" at ", oneLine(set.Page)))
 	secret := cmp.Or(set.Secret, "the one that the connection has; --new-secret makes another")
 	pairs := []string{set.Enter[0].Field, set.Enter[0].Value, "Secret", secret}
 	for _, e := range set.Enter[1:] {
 		pairs = append(pairs, e.Field, e.Value)
 	}
-	fields(a.stdout, "  ", pairs...)
+	printFields(a.stdout, "  ", pairs...)
 	if set.Secret != "" {
-		a.note("the secret is shown only now")
+		a.printNote("the secret is shown only now")
 	}
 }
 
-// triggerFor is a trigger to copy.
-func triggerFor(repository string) string {
+// exampleMergeTrigger returns a sample workflow trigger for merges in repository.
+func exampleMergeTrigger(repository string) string {
 	return fmt.Sprintf(`  triggers:
     - event: dev.cdevents.change.merged.*
       when: event.data.customData.repository == %q && event.data.customData.branch == "main"
@@ -190,7 +192,7 @@ func (a *app) connectListCommand() *cobra.Command {
 		Use: "list", Short: "List connections, and what does not work there", Example: "  penstock connect list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.asAdmin(cmd, func() error {
-				return report(cmd.Context(), a, events.VerbConnectionList, nil, a.printConnections)
+				return fetchAndPrint(cmd.Context(), a, events.VerbConnectionList, nil, a.printConnections)
 			})
 		},
 	}
@@ -198,34 +200,34 @@ func (a *app) connectListCommand() *cobra.Command {
 
 func (a *app) printConnections(list events.Connections) {
 	if len(list.Connections) == 0 {
-		a.note("none; penstock connect makes one")
+		a.printNote("none; penstock connect makes one")
 		return
 	}
-	t := table{head: []string{"NAME", "KIND", "RECEIVED", "REPOSITORIES"}}
+	t := table{header: []string{"NAME", "KIND", "RECEIVED", "REPOSITORIES"}}
 	for _, c := range list.Connections {
 		received := "never"
 		switch {
-		case c.Kind == "cdevents": // it only sends
+		case c.Kind == "cdevents": // outbound only
 			received = "-"
 		case !c.ReceivedAt.IsZero():
-			received = short(a.now().Sub(c.ReceivedAt)) + " ago"
+			received = formatDuration(a.now().Sub(c.ReceivedAt)) + " ago"
 		}
-		t.add(c.Name, c.Kind, received, cmp.Or(strings.Join(c.Repositories, ", "), "-"))
+		t.addRow(c.Name, c.Kind, received, cmp.Or(strings.Join(c.Repositories, ", "), "-"))
 	}
 	t.print(a.stdout, "")
 	for _, c := range list.Connections {
 		for _, p := range c.Problems {
 			since := ""
 			if !p.Since.IsZero() {
-				since = " (" + short(a.now().Sub(p.Since)) + " ago)"
+				since = " (" + formatDuration(a.now().Sub(p.Since)) + " ago)"
 			}
-			fmt.Fprintf(a.stdout, "\n%s: %s%s: %s\n", c.Name, problemWords[p.What], since, oneLine(p.Reason))
+			fmt.Fprintf(a.stdout, "\n%s: %s%s: %s\n", c.Name, connectionProblemLabels[p.What], since, oneLine(p.Reason))
 		}
 	}
 }
 
-// problemWords say what does not work of a connection.
-var problemWords = map[string]string{"receive": "nothing is received, or not all", "missed": "events may be missing", "show": "runs are not shown there"}
+// connectionProblemLabels maps each kind of connection problem to its description.
+var connectionProblemLabels = map[string]string{"receive": "nothing is received, or not all", "missed": "events may be missing", "show": "runs are not shown there"}
 
 func (a *app) connectRemoveCommand() *cobra.Command {
 	return &cobra.Command{
@@ -236,15 +238,15 @@ func (a *app) connectRemoveCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, arg []string) (err error) {
 			req := events.RemoveConnection{Name: arg[0]}
 			if len(arg) > 1 {
-				if req.Repository, err = repositoryOf(arg[1]); err != nil {
+				if req.Repository, err = parseRepositoryArg(arg[1]); err != nil {
 					return err
 				}
 			}
 			return a.asAdmin(cmd, func() error {
-				return report(cmd.Context(), a, events.VerbConnectionRemove, req, func(removed events.ConnectionRemoved) {
+				return fetchAndPrint(cmd.Context(), a, events.VerbConnectionRemove, req, func(removed events.ConnectionRemoved) {
 					fmt.Fprintf(a.stdout, "%s is not connected any more\n", oneLine(cmp.Or(req.Repository, req.Name)))
 					for _, text := range removed.Left {
-						a.note("%s", oneLine(text))
+						a.printNote("%s", oneLine(text))
 					}
 				})
 			})
@@ -262,11 +264,11 @@ func (a *app) connectCDEventsCommand() *cobra.Command {
 posted later, for up to a week.`,
 		Example: "  penstock connect cdevents --url https://events.acme.example/penstock --secret secret.txt",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if req.Secrets, err = a.connectSecrets(cmd, map[string]string{"secret": "webhook"}); err != nil {
+			if req.Secrets, err = a.readConnectionSecrets(cmd, map[string]string{"secret": "webhook"}); err != nil {
 				return err
 			}
 			return a.asAdmin(cmd, func() error {
-				return report(cmd.Context(), a, events.VerbConnectionSet, req, func(set events.ConnectionSet) {
+				return fetchAndPrint(cmd.Context(), a, events.VerbConnectionSet, req, func(set events.ConnectionSet) {
 					fmt.Fprintf(a.stdout, "%s gets what happens from now on\n", oneLine(set.Connection.URL))
 				})
 			})

@@ -30,16 +30,16 @@ instead.`,
   penstock connect slack --token bot.txt --app-token app.txt
   penstock connect slack --token env:SLACK_BOT_TOKEN --app-token env:SLACK_APP_TOKEN`,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if req.Secrets, err = a.connectSecrets(cmd, map[string]string{"token": "token", "app-token": "app", "signing-secret": "webhook"}); err != nil {
+			if req.Secrets, err = a.readConnectionSecrets(cmd, map[string]string{"token": "token", "app-token": "app", "signing-secret": "webhook"}); err != nil {
 				return err
 			}
 			if len(req.Secrets) == 0 {
-				return a.printManifest(cmd, req.Name, webhook)
+				return a.printSlackManifest(cmd, req.Name, webhook)
 			}
 			return a.asAdmin(cmd, func() error {
-				return report(cmd.Context(), a, events.VerbConnectionSet, req, func(set events.ConnectionSet) {
+				return fetchAndPrint(cmd.Context(), a, events.VerbConnectionSet, req, func(set events.ConnectionSet) {
 					fmt.Fprintf(a.stdout, "connected to the workspace %s\n", oneLine(set.Workspace))
-					a.note("next: type /invite @Penstock in a channel, and name the channel in a Channel document:\n\n%s", slackChannel(set.Connection.Name))
+					a.printNote("next: type /invite @Penstock in a channel, and name the channel in a Channel document:\n\n%s", exampleSlackChannel(set.Connection.Name))
 				})
 			})
 		},
@@ -54,8 +54,8 @@ instead.`,
 	return cmd
 }
 
-// slackChannel is a channel to copy.
-func slackChannel(connection string) string {
+// exampleSlackChannel returns a sample Channel definition for a Slack connection.
+func exampleSlackChannel(connection string) string {
 	return fmt.Sprintf(`apiVersion: penstock/v1
 kind: Channel
 metadata: {name: releases}
@@ -64,8 +64,8 @@ spec:
 `, connection)
 }
 
-// printManifest prints what Slack makes an app of, and what to do then.
-func (a *app) printManifest(cmd *cobra.Command, name string, webhook bool) error {
+// printSlackManifest prints the Slack app manifest and the setup steps.
+func (a *app) printSlackManifest(cmd *cobra.Command, name string, webhook bool) error {
 	address := ""
 	if webhook {
 		info, err := fetch[events.ServerInfo](cmd.Context(), a, events.VerbServer, nil)
@@ -73,7 +73,7 @@ func (a *app) printManifest(cmd *cobra.Command, name string, webhook bool) error
 			return err
 		}
 		if info.HTTP == "" {
-			return (&failure{exit: exitFailed, code: events.CodeConflict, message: "this server takes no requests: it runs with --http none"}).withHint("penstock connect slack needs no open port")
+			return (&failure{exitCode: exitFailed, code: events.CodeConflict, message: "this server takes no requests: it runs with --http none"}).withHint("penstock connect slack needs no open port")
 		}
 		address = strings.TrimSuffix(info.HTTP, "/") + "/v1/webhooks/" + cmp.Or(name, "slack")
 	}
@@ -82,7 +82,7 @@ func (a *app) printManifest(cmd *cobra.Command, name string, webhook bool) error
 	if webhook {
 		secret, flag = "Basic Information: the signing secret", "--signing-secret signing.txt"
 	}
-	a.note(`
+	a.printNote(`
 1. Open https://api.slack.com/apps?new_app=1, choose "From a manifest", and paste the lines above.
 2. Install App: the token xoxb-…
 3. %s
@@ -90,8 +90,8 @@ func (a *app) printManifest(cmd *cobra.Command, name string, webhook bool) error
 	return nil
 }
 
-// slackManifest is the manifest of the app. It has no more rights than to write
-// where it was invited, and to answer its command.
+// slackManifest returns the Slack app manifest. The app can only post in channels
+// that it is invited to and respond to its slash command.
 func slackManifest(address string) string {
 	request, command := "", ""
 	if address != "" {

@@ -16,51 +16,51 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// adminFile is the name, in a server's data directory, of the credential that
-// the server writes for its administrator.
+// adminFile is the name of the administrator's credential file in a server's data
+// directory.
 const adminFile = "admin.json"
 
-// localData is where a server keeps its data when it is not told otherwise,
-// below the working directory.
-const localData = ".penstock"
+// localDataDir is the data directory to look for in the working directory.
+const localDataDir = ".penstock"
 
-// place is somewhere a credential may be. explicit means that the user named
-// it: then it must be there, and nothing else is tried.
-type place struct {
-	path, from string
-	explicit   bool
-	server     *localServer // where it is the credential of a server on this machine that was not named
+// credentialLocation is a path where a credential may be found. If explicit is set,
+// the user specified it, so it must exist and no other location is tried.
+type credentialLocation struct {
+	path, source string
+	explicit     bool
+	server       *localServer // set if the credential belongs to a discovered local server
 }
 
-// places lists where credentials are looked for, first match wins.
-func (a *app) places() []place {
-	var list []place
+// credentialLocations returns the locations to search for a credential, in priority
+// order.
+func (a *app) credentialLocations() []credentialLocation {
+	var list []credentialLocation
 	add := func(path, from string, explicit bool) {
 		if path != "" {
-			list = append(list, place{path: path, from: from, explicit: explicit})
+			list = append(list, credentialLocation{path: path, source: from, explicit: explicit})
 		}
 	}
-	add(a.credential, "--credential", true)
-	if a.data != "" { // a flag goes before every variable
-		add(filepath.Join(a.data, adminFile), "--data", true)
+	add(a.credentialFlag, "--credential", true)
+	if a.dataFlag != "" { // flags take precedence over environment variables
+		add(filepath.Join(a.dataFlag, adminFile), "--data", true)
 	}
 	add(os.Getenv("PENSTOCK_CREDENTIAL"), "$PENSTOCK_CREDENTIAL", true)
 	if dir := os.Getenv("PENSTOCK_DATA"); dir != "" {
 		add(filepath.Join(dir, adminFile), "$PENSTOCK_DATA", true)
 	}
-	add(filepath.Join(localData, adminFile), "the working directory", false)
+	add(filepath.Join(localDataDir, adminFile), "the working directory", false)
 	if file, err := loginFile(); err == nil {
-		add(file, byLogin, false)
+		add(file, sourceLogin, false)
 	}
 	return list
 }
 
-// findCredential reads the credential to use and says where it was found.
-func (a *app) findCredential() (*bus.Credential, place, error) {
-	var looked []string
-	places := a.places()
-	if !slices.ContainsFunc(places, func(p place) bool { return p.explicit || fileExists(p.path) }) {
-		if p, ok := a.localServer(); ok {
+// findCredential returns the credential to use and where it was found.
+func (a *app) findCredential() (*bus.Credential, credentialLocation, error) {
+	var searched []string
+	places := a.credentialLocations()
+	if !slices.ContainsFunc(places, func(p credentialLocation) bool { return p.explicit || fileExists(p.path) }) {
+		if p, ok := a.findLocalServer(); ok {
 			places = append(places, p)
 		}
 	}
@@ -71,41 +71,42 @@ func (a *app) findCredential() (*bus.Credential, place, error) {
 		}
 		missing := !fileExists(p.path)
 		if p.explicit || !missing {
-			f := &failure{exit: exitDenied, code: "no_credential", message: fmt.Sprintf("%s (from %s)", err, p.from)}
-			if missing && strings.Contains(p.from, "ata") {
-				f.hint = "a server that runs with this data directory writes it: penstock server --data " + shellWord(filepath.Dir(p.path))
+			f := &failure{exitCode: exitDenied, code: "no_credential", message: fmt.Sprintf("%s (from %s)", err, p.source)}
+			if missing && strings.Contains(p.source, "ata") {
+				f.hint = "a server that runs with this data directory writes it: penstock server --data " + shellQuote(filepath.Dir(p.path))
 			}
 			return nil, p, f
 		}
-		looked = append(looked, p.path)
+		searched = append(searched, p.path)
 	}
 	if c := bus.FromEnvironment(nil); c != nil {
-		return c, place{from: "$NATS_URL"}, nil
+		return c, credentialLocation{source: "$NATS_URL"}, nil
 	}
-	looked = append([]string{"--credential, $PENSTOCK_CREDENTIAL, --data and $PENSTOCK_DATA, which are not set"}, looked...)
-	if pointer, err := serverPointer(); err == nil {
-		if _, err := rememberedServer(); err != nil {
-			looked = append(looked, pointer+", which names the server that was started last")
+	searched = append([]string{"--credential, $PENSTOCK_CREDENTIAL, --data and $PENSTOCK_DATA, which are not set"}, searched...)
+	if pointer, err := lastServerFile(); err == nil {
+		if _, err := lastServerCredential(); err != nil {
+			searched = append(searched, pointer+", which names the server that was started last")
 		}
 	}
-	f := &failure{exit: exitDenied, code: "no_credential",
-		message: "found no credential; searched\n  " + strings.Join(looked, "\n  ")}
-	return nil, place{}, f.withHint("start your own server: penstock server\nor use a credential that you received: --credential FILE")
+	f := &failure{exitCode: exitDenied, code: "no_credential",
+		message: "found no credential; searched\n  " + strings.Join(searched, "\n  ")}
+	return nil, credentialLocation{}, f.withHint("start your own server: penstock server\nor use a credential that you received: --credential FILE")
 }
 
-// transportFor carries one HTTP request to the server of a credential.
-func transportFor(cred *bus.Credential) (*http.Transport, error) {
+// newHTTPTransport returns a transport for a single HTTP request to the credential's
+// server.
+func newHTTPTransport(cred *bus.Credential) (*http.Transport, error) {
 	secure, err := cred.TLS()
 	return &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: secure, DisableKeepAlives: true}, err
 }
 
-// fileExists reports whether there is something at path, readable or not.
+// fileExists reports whether path exists, even if it is unreadable.
 func fileExists(path string) bool {
 	_, err := os.Stat(path)
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// credentialView is the output of the credential command; it has no secret.
+// credentialView is the output of penstock credential. It contains no secret.
 type credentialView struct {
 	File string `json:"file"`
 	From string `json:"from"`
@@ -115,7 +116,7 @@ type credentialView struct {
 	NATS string `json:"nats"`
 	HTTP string `json:"http,omitempty"`
 
-	Expires time.Time `json:"expires,omitzero"` // as it was made
+	Expires time.Time `json:"expires,omitzero"` // as issued
 }
 
 func (a *app) credentialCommand() *cobra.Command {
@@ -146,50 +147,50 @@ file. A credential file is also a context file for the nats command.`,
 			if abs, err := filepath.Abs(file); err == nil && file != "" {
 				file = abs
 			}
-			view := credentialView{File: file, From: p.from, Kind: c.Kind, Name: c.Name, Pool: c.Pool, NATS: c.URL, HTTP: c.HTTP, Expires: c.Expires}
-			return show(a, view, func(credentialView) {
+			view := credentialView{File: file, From: p.source, Kind: c.Kind, Name: c.Name, Pool: c.Pool, NATS: c.URL, HTTP: c.HTTP, Expires: c.Expires}
+			return printResult(a, view, func(credentialView) {
 				ends := ""
 				if !c.Expires.IsZero() {
-					ends = a.moment(&c.Expires, "left")
+					ends = a.formatRelativeTime(&c.Expires, "left")
 				}
-				fields(a.stdout, "", "File", file, "From", p.from, "For", join(c.Kind, c.Name), "Pool", c.Pool, "NATS", c.URL, "HTTP", c.HTTP, "Ends", ends)
+				printFields(a.stdout, "", "File", file, "From", p.source, "For", joinWords(c.Kind, c.Name), "Pool", c.Pool, "NATS", c.URL, "HTTP", c.HTTP, "Ends", ends)
 				if file != "" {
-					a.natsHints(file, c)
+					a.printNATSHints(file, c)
 				}
 			})
 		},
 	}
 }
 
-// natsHints says how the nats command line client uses the same file.
-func (a *app) natsHints(file string, c *bus.Credential) {
-	a.note("\nThe nats command can use the same file as a context:")
-	a.note("  cp %s ~/.config/nats/context/penstock.json", shellWord(file))
+// printNATSHints prints how to use the credential file with the nats command.
+func (a *app) printNATSHints(file string, c *bus.Credential) {
+	a.printNote("\nThe nats command can use the same file as a context:")
+	a.printNote("  cp %s ~/.config/nats/context/penstock.json", shellQuote(file))
 	switch c.Kind {
 	case "publisher":
 		subject := events.IngressSubject(events.DefaultTenant, c.Name, "KEY", "TYPE")
-		a.note("  nats --context penstock publish %s \"$(cat event.json)\"", subject)
+		a.printNote("  nats --context penstock publish %s \"$(cat event.json)\"", subject)
 	case "user", "admin":
-		a.note("  nats --context penstock subscribe 'penstock.live.>'")
+		a.printNote("  nats --context penstock subscribe 'penstock.live.>'")
 	}
 }
 
-// warnOfEnd tells a person, once a day at most, that the credential in use will
-// end soon. Scripts have no use for it.
-func (a *app) warnOfEnd() {
-	if a.ending == nil || !a.attended || a.output == "json" {
+// warnIfCredentialExpiring warns an interactive user, at most once a day, that the
+// credential expires soon.
+func (a *app) warnIfCredentialExpiring() {
+	if a.expiringCredential == nil || !a.interactive || a.output == "json" {
 		return
 	}
 	dir, err := stateDir()
 	if err != nil {
 		return
 	}
-	today, name := a.now().UTC().Format(time.DateOnly), filepath.Join(dir, "warned", events.Token(a.ending.Kind+":"+a.ending.Name))
+	today, name := a.now().UTC().Format(time.DateOnly), filepath.Join(dir, "warned", events.Token(a.expiringCredential.Kind+":"+a.expiringCredential.Name))
 	if before, err := os.ReadFile(name); err == nil && string(before) == today {
 		return
 	}
-	if replaceFile(name, []byte(today)) != nil { // else it would be said each time
+	if writeFileAtomic(name, []byte(today)) != nil { // without the marker file, the warning would repeat every time
 		return
 	}
-	a.note("your credential ends on %s; an administrator renews it: penstock auth %s renew %s", stamp(a.ending.ExpiresAt), a.ending.Kind, shellWord(a.ending.Name))
+	a.printNote("your credential ends on %s; an administrator renews it: penstock auth %s renew %s", formatTime(a.expiringCredential.ExpiresAt), a.expiringCredential.Kind, shellQuote(a.expiringCredential.Name))
 }

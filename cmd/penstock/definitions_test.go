@@ -8,8 +8,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// standing is what a server has in force in these tests.
-const standing = `apiVersion: penstock/v1
+// activeWorkflowYAML is the workflow that is active on the fake server.
+const activeWorkflowYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: checkout-release}
 spec:
@@ -23,19 +23,19 @@ spec:
     stopped: {final: failed}
 `
 
-const standingEnvironment = `apiVersion: penstock/v1
+const activeEnvironmentYAML = `apiVersion: penstock/v1
 kind: Environment
 metadata: {name: production, labels: {tier: prod}}
 spec:
   require: [{name: four eyes, expression: approvals.size() > 1}]
 `
 
-// inForce answers for the definitions of a server, one to a page.
-func (f *fake) inForce() {
+// stubActiveDefinitions serves the active definitions, one per page.
+func (f *fakeEngine) stubActiveDefinitions() {
 	docs := []events.DefinitionText{
 		{Definition: events.Definition{Kind: "Workflow", Name: "checkout-release", Digest: "sha256:" + strings.Repeat("ab", 32), File: "release.yaml",
-			Source: "https://git.acme.example/defs.git", Commit: "1f2e3d4c5b6a79880123456789abcdef01234567", Author: "ana@acme.example"}, Line: 3, Text: standing},
-		{Definition: events.Definition{Kind: "Environment", Name: "production", Digest: "sha256:" + strings.Repeat("12", 32), File: "environments.yaml"}, Line: 1, Text: standingEnvironment},
+			Source: "https://git.acme.example/defs.git", Commit: "1f2e3d4c5b6a79880123456789abcdef01234567", Author: "ana@acme.example"}, Line: 3, Text: activeWorkflowYAML},
+		{Definition: events.Definition{Kind: "Environment", Name: "production", Digest: "sha256:" + strings.Repeat("12", 32), File: "environments.yaml"}, Line: 1, Text: activeEnvironmentYAML},
 	}
 	f.handle(events.VerbTexts, func(p json.RawMessage) events.Answer {
 		var q events.ReadDefinitions
@@ -56,52 +56,52 @@ func (f *fake) inForce() {
 				f.t.Errorf("the next page is asked for of %q", q.Catalog)
 			}
 		}
-		return applied(f.t, page)
+		return appliedAnswer(f.t, page)
 	})
 }
 
-func TestAWorkflowInForceIsDrawnWithTheWayOfARun(t *testing.T) {
-	f := newFake(t)
-	f.inForce()
-	f.gives(events.VerbGet, waitingRun())
+func TestGraph_ActiveWorkflowAndRunPath(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubActiveDefinitions()
+	f.stubResults(events.VerbGet, waitingRun())
 	for name, args := range map[string][]string{
 		"graph":     {"graph", "checkout-release", "--format", "dot"},
 		"graph-run": {"graph", "--run", "k3f9"},
 	} {
-		t.Run(name, func(t *testing.T) { golden(t, name, args, penstock(t, args...)) })
+		t.Run(name, func(t *testing.T) { checkGolden(t, name, args, runCLI(t, args...)) })
 	}
 	done := doneRun("succeeded")
 	done.Path = append(done.Path, events.Step{State: "production"})
-	f.gives(events.VerbGet, done)
-	if got := penstock(t, "graph", "--run", "k3f9"); strings.Contains(got.out, "is here") || !strings.Contains(got.out, "class build,verify,approve,production,released visited") {
+	f.stubResults(events.VerbGet, done)
+	if got := runCLI(t, "graph", "--run", "k3f9"); strings.Contains(got.out, "is here") || !strings.Contains(got.out, "class build,verify,approve,production,released visited") {
 		t.Errorf("a run that has ended: %s%s", got.out, got.stderr)
 	}
-	if got := penstock(t, "graph", "other", "--run", "k3f9"); got.code != exitUsage || !strings.Contains(got.stderr, "is one of checkout-release, not of other") {
+	if got := runCLI(t, "graph", "other", "--run", "k3f9"); got.code != exitUsage || !strings.Contains(got.stderr, "is one of checkout-release, not of other") {
 		t.Errorf("the run of another workflow: %+v", got)
 	}
-	if got := penstock(t, "graph", "chekout-release"); got.code != exitNotFound || !strings.Contains(got.stderr, "did you mean checkout-release?") {
+	if got := runCLI(t, "graph", "chekout-release"); got.code != exitNotFound || !strings.Contains(got.stderr, "did you mean checkout-release?") {
 		t.Errorf("a workflow that is not there: %+v", got)
 	}
 }
 
-func TestFilesAreComparedWithWhatIsInForce(t *testing.T) {
-	f := newFake(t)
-	f.inForce()
-	changed := strings.NewReplacer("count: 2", "count: 1", "strategy: canary", "strategy: rolling").Replace(standing)
+func TestDiff_AgainstActiveDefinitions(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubActiveDefinitions()
+	changed := strings.NewReplacer("count: 2", "count: 1", "strategy: canary", "strategy: rolling").Replace(activeWorkflowYAML)
 	args := []string{"diff", "-f", "-"}
-	golden(t, "diff-in-force", args, penstockIn(t, changed, args...))
-	if got := penstockIn(t, "# as it stands\n"+standing, args...); got.code != exitOK || got.out != "" {
+	checkGolden(t, "diff-in-force", args, runCLIWithStdin(t, changed, args...))
+	if got := runCLIWithStdin(t, "# as it stands\n"+activeWorkflowYAML, args...); got.code != exitOK || got.out != "" {
 		t.Errorf("nothing is other than what stands: %+v", got)
 	}
 }
 
-func TestAWorkflowInForceIsShownWithWhereItCameFrom(t *testing.T) {
-	f := newFake(t)
-	f.inForce()
+func TestShow_ActiveWorkflowWithOrigin(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubActiveDefinitions()
 	for name, args := range map[string][]string{
 		"show":          {"show", "checkout-release"},
 		"show-expanded": {"show", "checkout-release", "--expanded"},
 	} {
-		t.Run(name, func(t *testing.T) { golden(t, name, args, penstock(t, args...)) })
+		t.Run(name, func(t *testing.T) { checkGolden(t, name, args, runCLI(t, args...)) })
 	}
 }

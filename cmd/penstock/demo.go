@@ -34,8 +34,8 @@ The exit code is 1 if something does not work as described.`,
 			if err != nil {
 				return err
 			}
-			o.In, o.Out, o.Executable, o.Command = a.stdin, a.stdout, self, called(self)
-			o.Terminal, o.Colour = terminal(a.stdin) && terminal(a.stdout), colours(a.stdout)
+			o.In, o.Out, o.Executable, o.Command = a.stdin, a.stdout, self, invocationCommand(self)
+			o.Terminal, o.Colour = isTerminal(a.stdin) && isTerminal(a.stdout), useColor(a.stdout)
 			return demo.Run(cmd.Context(), o)
 		},
 		Annotations: map[string]string{outputsAnnotation: "text"},
@@ -45,9 +45,9 @@ The exit code is 1 if something does not work as described.`,
 	return cmd
 }
 
-// called is how a person starts this program again.
-func called(self string) string {
-	if strings.Contains(self, string(filepath.Separator)+"go-build") { // go run removes it at the end
+// invocationCommand returns the command that a user types to run this executable.
+func invocationCommand(self string) string {
+	if strings.Contains(self, string(filepath.Separator)+"go-build") { // go run deletes its binary on exit
 		return "go run ./cmd/penstock"
 	}
 	if found, err := exec.LookPath("penstock"); err == nil {

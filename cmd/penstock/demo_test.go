@@ -26,34 +26,35 @@ import (
 	"github.com/penstock-cd/penstock/cmd/penstock/internal/demo"
 )
 
-// watched collects output and calls a function once, as soon as a text stands
-// in it.
-type watched struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-	mark string
-	then func()
+// outputWatcher collects output and calls onMatch once, as soon as the output
+// contains trigger.
+type outputWatcher struct {
+	mu      sync.Mutex
+	text    bytes.Buffer
+	trigger string
+	onMatch func()
 }
 
-func (w *watched) Write(p []byte) (int, error) {
+func (w *outputWatcher) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.text.Write(p)
-	if w.then != nil && strings.Contains(w.text.String(), w.mark) {
-		w.then()
-		w.then = nil
+	if w.onMatch != nil && strings.Contains(w.text.String(), w.trigger) {
+		w.onMatch()
+		w.onMatch = nil
 	}
 	return len(p), nil
 }
 
-func (w *watched) String() string {
+func (w *outputWatcher) String() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.text.String()
 }
 
-// demoHome gives demonstrations a place of their own.
-func demoHome(t *testing.T) (dir, penstock string) {
+// setUpDemoTest creates a temporary directory for demos and returns it with the path
+// of the penstock binary.
+func setUpDemoTest(t *testing.T) (dir, penstock string) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("the demonstration compiles and deploys a service")
@@ -63,11 +64,11 @@ func demoHome(t *testing.T) (dir, penstock string) {
 			t.Skipf("the demonstration needs %s", tool)
 		}
 	}
-	penstock, err := exec.LookPath("penstock") // the one that TestMain installs
+	penstock, err := exec.LookPath("penstock") // installed by TestMain
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, err = os.MkdirTemp("", "demo[1]") // a name is no pattern
+	dir, err = os.MkdirTemp("", "demo[1]") // brackets catch paths that are used as globs
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,8 +77,8 @@ func demoHome(t *testing.T) (dir, penstock string) {
 	return dir, penstock
 }
 
-// demoProcess is a demonstration in a process of its own.
-func demoProcess(t *testing.T, penstock string, out *watched, args ...string) *exec.Cmd {
+// newDemoCommand returns a command that runs the demo in a subprocess.
+func newDemoCommand(t *testing.T, penstock string, out *outputWatcher, args ...string) *exec.Cmd {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	t.Cleanup(cancel)
@@ -88,17 +89,17 @@ func demoProcess(t *testing.T, penstock string, out *watched, args ...string) *e
 	return cmd
 }
 
-// nothingLeft checks that no file and no process of a demonstration is left.
-func nothingLeft(t *testing.T, dir string) {
+// checkDemoCleanedUp checks that the demo left no files or processes behind.
+func checkDemoCleanedUp(t *testing.T, dir string) {
 	t.Helper()
-	if left := folder(dir).matches("penstock-demo-*"); len(left) > 0 {
+	if left := dirReader(dir).glob("penstock-demo-*"); len(left) > 0 {
 		t.Errorf("left behind: %v", left)
 	}
 	if runtime.GOOS != "linux" {
 		return
 	}
 	for deadline := time.Now().Add(15 * time.Second); ; time.Sleep(20 * time.Millisecond) {
-		found := processesAt(dir + "/")
+		found := findProcessesUnder(dir + "/")
 		if len(found) == 0 {
 			return
 		}
@@ -109,10 +110,9 @@ func nothingLeft(t *testing.T, dir string) {
 	}
 }
 
-// processesAt lists the processes whose command line or working directory is
-// below dir. One that only waits for its parent to notice does not count: it
-// has neither any more.
-func processesAt(dir string) []string {
+// findProcessesUnder lists the processes whose command line or working directory is
+// under dir. Zombies have neither, so they are excluded.
+func findProcessesUnder(dir string) []string {
 	var found []string
 	all, _ := filepath.Glob("/proc/[0-9]*")
 	for _, p := range all {
@@ -125,18 +125,18 @@ func processesAt(dir string) []string {
 	return found
 }
 
-func TestTwoDemosAtTheSameTimeTellTheWholeStory(t *testing.T) {
-	takesLong(t)
-	dir, penstock := demoHome(t)
+func TestDemo_TwoConcurrentRunsComplete(t *testing.T) {
+	skipUnlessLong(t)
+	dir, penstock := setUpDemoTest(t)
 	state := t.TempDir()
 	t.Setenv("XDG_STATE_HOME", state)
-	t.Setenv("PENSTOCK_CREDENTIAL", "/nowhere/of-another-server.json") // must not reach the children
-	outs := make([]watched, 2)
+	t.Setenv("PENSTOCK_CREDENTIAL", "/nowhere/of-another-server.json") // must not be passed to child processes
+	outs := make([]outputWatcher, 2)
 	var both sync.WaitGroup
 	for i := range outs {
-		args := [][]string{{"--yes"}, nil}[i] // without a terminal nothing is asked either way
+		args := [][]string{{"--yes"}, nil}[i] // without a terminal, neither variant prompts
 		both.Go(func() {
-			if err := demoProcess(t, penstock, &outs[i], args...).Run(); err != nil {
+			if err := newDemoCommand(t, penstock, &outs[i], args...).Run(); err != nil {
 				t.Errorf("demo %d: %v\n%s", i+1, err, &outs[i])
 			}
 		})
@@ -172,24 +172,23 @@ func TestTwoDemosAtTheSameTimeTellTheWholeStory(t *testing.T) {
 	if !strings.Contains(outs[1].String(), "this is no terminal") {
 		t.Error("the demo does not say that it asks nothing")
 	}
-	nothingLeft(t, dir)
+	checkDemoCleanedUp(t, dir)
 	if touched, _ := os.ReadDir(state); len(touched) > 0 {
 		t.Errorf("the demo touched the user's state: %v", touched)
 	}
 }
 
-// The reader tries everything that the prompt offers, and then stops
-// while production runs.
-func TestDemoLetsItsReaderDecide(t *testing.T) {
+// The user tries each menu choice, then stops the demo while production is running.
+func TestDemo_InteractiveChoices(t *testing.T) {
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
 	}
-	dir, penstock := demoHome(t)
+	dir, penstock := setUpDemoTest(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
 	enough := errors.New("enough")
 	ctx, stop := context.WithCancelCause(ctx)
-	out := &watched{mark: "production answers with v1", then: func() { stop(enough) }}
+	out := &outputWatcher{trigger: "production answers with v1", onMatch: func() { stop(enough) }}
 	err := demo.Run(ctx, demo.Options{In: strings.NewReader("x\na\nw\nr\n"), Out: out, Terminal: true, Executable: penstock, Command: "penstock"})
 	if !errors.Is(err, enough) {
 		t.Errorf("the demo ended with %v\n%s", err, out)
@@ -206,24 +205,24 @@ func TestDemoLetsItsReaderDecide(t *testing.T) {
 	if n := strings.Count(out.String(), "tries to approve it"); n != 1 {
 		t.Errorf("ana tried %d times", n)
 	}
-	nothingLeft(t, dir)
+	checkDemoCleanedUp(t, dir)
 }
 
-func TestDemoEndsWhenItsReaderQuits(t *testing.T) {
-	takesLong(t)
-	dir, penstock := demoHome(t)
-	out := &watched{}
+func TestDemo_Quit(t *testing.T) {
+	skipUnlessLong(t)
+	dir, penstock := setUpDemoTest(t)
+	out := &outputWatcher{}
 	err := demo.Run(t.Context(), demo.Options{In: strings.NewReader("q\n"), Out: out, Terminal: true, Executable: penstock, Command: "penstock"})
 	if err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
-	nothingLeft(t, dir)
+	checkDemoCleanedUp(t, dir)
 }
 
-func TestAKeptDemoEndsWithAServerAndALinkToItsRun(t *testing.T) {
-	takesLong(t)
-	dir, penstock := demoHome(t)
-	out := &watched{}
+func TestDemo_KeepLeavesServerRunning(t *testing.T) {
+	skipUnlessLong(t)
+	dir, penstock := setUpDemoTest(t)
+	out := &outputWatcher{}
 	err := demo.Run(t.Context(), demo.Options{In: strings.NewReader("q\n"), Out: out, Terminal: true, Executable: penstock, Command: "penstock", Keep: true})
 	said := out.String()
 	end := regexp.MustCompile(`(?s)in a browser.*?(http://\S+)/signin\?to=(/runs/\S+)#(\S+).*\n +kill (\d+)\n`).FindStringSubmatch(said[strings.LastIndex(said, "the server goes on")+1:])
@@ -248,21 +247,21 @@ func TestAKeptDemoEndsWithAServerAndALinkToItsRun(t *testing.T) {
 	for deadline := time.Now().Add(15 * time.Second); syscall.Kill(pid, 0) == nil && time.Now().Before(deadline); {
 		time.Sleep(20 * time.Millisecond)
 	}
-	for _, name := range folder(dir).matches("penstock-demo-*") {
+	for _, name := range dirReader(dir).glob("penstock-demo-*") {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 			t.Error(err)
 		}
 	}
-	nothingLeft(t, dir)
+	checkDemoCleanedUp(t, dir)
 }
 
-func TestInterruptedDemoLeavesNothing(t *testing.T) {
-	dir, penstock := demoHome(t)
+func TestDemo_InterruptCleansUp(t *testing.T) {
+	dir, penstock := setUpDemoTest(t)
 	var cmd *exec.Cmd
-	out := &watched{mark: "starts run"} // go build begins
-	cmd = demoProcess(t, penstock, out, "--yes")
-	out.then = func() {
-		for range 2 { // impatience must not keep it from putting everything away
+	out := &outputWatcher{trigger: "starts run"} // printed when go build starts
+	cmd = newDemoCommand(t, penstock, out, "--yes")
+	out.onMatch = func() {
+		for range 2 { // a second Ctrl-C must not skip cleanup
 			if err := cmd.Process.Signal(os.Interrupt); err != nil {
 				t.Error(err)
 			}
@@ -271,11 +270,11 @@ func TestInterruptedDemoLeavesNothing(t *testing.T) {
 	if got := exitCode(cmd.Run()); got != "130" {
 		t.Errorf("it exits with %s, want 130\n%s", got, out)
 	}
-	nothingLeft(t, dir)
+	checkDemoCleanedUp(t, dir)
 }
 
-func TestDemoSaysWhichToolIsMissing(t *testing.T) {
-	_, penstock := demoHome(t)
+func TestDemo_ReportsMissingTool(t *testing.T) {
+	_, penstock := setUpDemoTest(t)
 	git, err := exec.LookPath("git")
 	if err != nil {
 		t.Fatal(err)
@@ -291,8 +290,8 @@ func TestDemoSaysWhichToolIsMissing(t *testing.T) {
 			}
 		}
 		t.Setenv("PATH", bin)
-		out := &watched{}
-		if got := exitCode(demoProcess(t, penstock, out, "--yes").Run()); got != "1" || !strings.Contains(out.String(), c.want) {
+		out := &outputWatcher{}
+		if got := exitCode(newDemoCommand(t, penstock, out, "--yes").Run()); got != "1" || !strings.Contains(out.String(), c.want) {
 			t.Errorf("exit %s, want 1 and %q:\n%s", got, c.want, out)
 		}
 	}

@@ -12,176 +12,176 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// describe says in one line what an event of Penstock tells, without its
+// describeEvent returns a one-line description of a Penstock event, without its
 // time, run and state.
-func describe(e *events.Event, h *events.Happening) string {
+func describeEvent(e *events.Event, h *events.Happening) string {
 	switch e.Type {
 	case events.RunStarted:
-		return join(h.Redeploy, "started by", h.RequestedBy, causeText(h.Cause), quoted(h.Reason))
+		return joinWords(h.Redeploy, "started by", h.RequestedBy, formatCause(h.Cause), quoteIfSet(h.Reason))
 	case events.RunFinished:
-		return join("run", h.Outcome, took(h), errorText(h.Error))
+		return joinWords("run", h.Outcome, formatElapsed(h), formatTaskError(h.Error))
 	case events.RunHeld:
-		return join("held:", h.Reason)
+		return joinWords("held:", h.Reason)
 	case events.RunAuthors:
-		return join("authors:", strings.Join(h.Authors, ", "))
+		return joinWords("authors:", strings.Join(h.Authors, ", "))
 	case events.RunPaused:
-		return join("paused by", h.By, quoted(h.Reason))
+		return joinWords("paused by", h.By, quoteIfSet(h.Reason))
 	case events.RunResumed:
-		return join("resumed by", h.By, quoted(h.Reason))
+		return joinWords("resumed by", h.By, quoteIfSet(h.Reason))
 	case events.RunRetried:
-		return join("restarted", arrow(h.To), "by", h.By, quoted(h.Reason))
+		return joinWords("restarted", formatNextState(h.To), "by", h.By, quoteIfSet(h.Reason))
 	case events.RunPaged:
-		return join("notifies", strings.Join(h.Roles, ", "))
+		return joinWords("notifies", strings.Join(h.Roles, ", "))
 	case events.RunEmitted:
-		return join("sent an event", causeText(h.Cause))
+		return joinWords("sent an event", formatCause(h.Cause))
 	case events.RunHeard:
-		return join("received an event", causeText(h.Cause), arrow(h.To), prefixed("– ", h.Reason))
+		return joinWords("received an event", formatCause(h.Cause), formatNextState(h.To), prefixIfSet("– ", h.Reason))
 	case events.StateEntered:
 		visit := ""
 		if h.Visit > 1 {
 			visit = ", visit " + strconv.Itoa(h.Visit)
 		}
 		if h.Kind != "" {
-			return join("entered"+visit+":", h.Kind, "task queued")
+			return joinWords("entered"+visit+":", h.Kind, "task queued")
 		}
 		return "entered" + visit
 	case events.StateLeft:
-		return join(h.Outcome, arrow(h.To), errorText(h.Error))
+		return joinWords(h.Outcome, formatNextState(h.To), formatTaskError(h.Error))
 	case events.TaskQueued:
-		return join(h.Kind, "task queued", attempt(h))
+		return joinWords(h.Kind, "task queued", formatRetryAttempt(h))
 	case events.TaskStarted:
-		return join(h.Kind, "task started", attempt(h), prefixed("by ", h.Worker))
+		return joinWords(h.Kind, "task started", formatRetryAttempt(h), prefixIfSet("by ", h.Worker))
 	case events.TaskFinished:
-		return join(h.Kind, "task", h.Outcome, attempt(h), took(h), values(h.Outputs), errorText(h.Error))
+		return joinWords(h.Kind, "task", h.Outcome, formatRetryAttempt(h), formatElapsed(h), formatKeyValues(h.Outputs), formatTaskError(h.Error))
 	case events.TaskRetrying:
-		return join(h.Kind, "task will be retried, attempt", strconv.Itoa(h.Attempt), errorText(h.Error))
+		return joinWords(h.Kind, "task will be retried, attempt", strconv.Itoa(h.Attempt), formatTaskError(h.Error))
 	case events.TaskRefused:
-		return join("refused a worker's report:", h.Reason)
+		return joinWords("refused a worker's report:", h.Reason)
 	case events.GateEvaluated:
-		return join("gate", h.Outcome, list("", h.Reasons), list("warning: ", h.Warnings))
+		return joinWords("gate", h.Outcome, parenthesizeList("", h.Reasons), parenthesizeList("warning: ", h.Warnings))
 	}
-	return describeDecision(e, h)
+	return describeNonTaskEvent(e, h)
 }
 
-func describeDecision(e *events.Event, h *events.Happening) string {
+func describeNonTaskEvent(e *events.Event, h *events.Happening) string {
 	switch e.Type {
 	case events.ApprovalRequested:
-		return join("waits for approval:", strings.Join(h.Missing, "; "), until(h.Deadline))
+		return joinWords("waits for approval:", strings.Join(h.Missing, "; "), formatUntil(h.Deadline))
 	case events.ApprovalDecided:
-		return join(h.Decision, "by", h.By, quoted(h.Comment), list("still missing: ", h.Missing))
+		return joinWords(h.Decision, "by", h.By, quoteIfSet(h.Comment), parenthesizeList("still missing: ", h.Missing))
 	case events.ApprovalRefused:
-		return join("decision", quoted(h.Decision), "of", h.By, "refused:", h.Reason)
+		return joinWords("decision", quoteIfSet(h.Decision), "of", h.By, "refused:", h.Reason)
 	case events.ApprovalClosed:
-		return join("approval", h.Outcome, prefixed("– ", h.Reason))
+		return joinWords("approval", h.Outcome, prefixIfSet("– ", h.Reason))
 	case events.CommandRefused:
-		return join("command of", h.By, "refused:", h.Reason)
+		return joinWords("command of", h.By, "refused:", h.Reason)
 	case events.ApprovalStale:
-		return join("what", h.By, h.Decision, "has changed:", strings.Join(h.Reasons, "; "))
+		return joinWords("what", h.By, h.Decision, "has changed:", strings.Join(h.Reasons, "; "))
 	case events.ApprovalReminded:
-		return join("still waits for approval:", strings.Join(h.Missing, "; "), until(h.Deadline))
+		return joinWords("still waits for approval:", strings.Join(h.Missing, "; "), formatUntil(h.Deadline))
 	case events.ApprovalEscalated:
-		return join("approval is escalated to", strings.Join(h.Roles, ", "), prefixed("by ", h.By))
+		return joinWords("approval is escalated to", strings.Join(h.Roles, ", "), prefixIfSet("by ", h.By))
 	case events.EnvironmentClosed:
 		if flag, in, ok := workflows.CutFlagPlace(h.Environment); ok {
-			return join("release of", flag, "in", in, "waits:", h.Reason, until(h.Deadline))
+			return joinWords("release of", flag, "in", in, "waits:", h.Reason, formatUntil(h.Deadline))
 		}
-		return join("environment", h.Environment, "is closed:", h.Reason, until(h.Deadline))
+		return joinWords("environment", h.Environment, "is closed:", h.Reason, formatUntil(h.Deadline))
 	case events.EnvironmentOpened:
 		if flag, in, ok := workflows.CutFlagPlace(h.Environment); ok {
-			return join("release of", flag, "in", in, "goes on")
+			return joinWords("release of", flag, "in", in, "goes on")
 		}
-		return join("environment", h.Environment, "is open")
+		return joinWords("environment", h.Environment, "is open")
 	case events.EnvironmentHeld:
-		return join("environment", h.Environment, "is held by", h.By, quoted(h.Reason), until(h.Deadline))
+		return joinWords("environment", h.Environment, "is held by", h.By, quoteIfSet(h.Reason), formatUntil(h.Deadline))
 	case events.EnvironmentUnheld:
-		return join("a hold of environment", h.Environment, "has ended", prefixed("by ", h.By), prefixed("– ", h.Reason))
+		return joinWords("a hold of environment", h.Environment, "has ended", prefixIfSet("by ", h.By), prefixIfSet("– ", h.Reason))
 	case events.GlassBroken:
-		return join(h.By, "used break-glass access to environment", h.Environment, quoted(h.Reason))
+		return joinWords(h.By, "used break-glass access to environment", h.Environment, quoteIfSet(h.Reason))
 	case events.GlassReviewed:
-		return join(h.By, "reviewed the break-glass access to environment", h.Environment, quoted(h.Comment))
+		return joinWords(h.By, "reviewed the break-glass access to environment", h.Environment, quoteIfSet(h.Comment))
 	case events.GlassReminded:
-		return join("break-glass access to environment", h.Environment, "still needs a review")
+		return joinWords("break-glass access to environment", h.Environment, "still needs a review")
 	case events.DeploymentStep:
 		if flag, in, ok := workflows.CutFlagPlace(h.Environment); ok {
-			return join("release of", flag, "in", in+":", h.Reason)
+			return joinWords("release of", flag, "in", in+":", h.Reason)
 		}
-		return join("deployment to", h.Environment+":", h.Reason)
+		return joinWords("deployment to", h.Environment+":", h.Reason)
 	case events.DeploymentJudged:
-		return join("analysis", h.Outcome, prefixed("– ", h.Reason), list("", h.Reasons))
+		return joinWords("analysis", h.Outcome, prefixIfSet("– ", h.Reason), parenthesizeList("", h.Reasons))
 	case events.DeploymentSkipped:
-		return join("deployment skipped:", h.Reason)
+		return joinWords("deployment skipped:", h.Reason)
 	case events.DeploymentWarning:
-		return join("warning:", h.Reason)
+		return joinWords("warning:", h.Reason)
 	case events.ArtifactMarked:
-		return join(h.By, "marked", digest(h.Artifact), "as bad", prefixed("in ", strings.Join(h.Environments, ", ")), quoted(h.Reason))
+		return joinWords(h.By, "marked", shortDigest(h.Artifact), "as bad", prefixIfSet("in ", strings.Join(h.Environments, ", ")), quoteIfSet(h.Reason))
 	case events.ArtifactUnmarked:
-		return join(h.By, "cleared the mark on", digest(h.Artifact), prefixed("in ", strings.Join(h.Environments, ", ")), quoted(h.Reason))
+		return joinWords(h.By, "cleared the mark on", shortDigest(h.Artifact), prefixIfSet("in ", strings.Join(h.Environments, ", ")), quoteIfSet(h.Reason))
 	case events.FlagChanged:
-		return join("flag", h.Flag, "in", h.Environment, "is given to", shareText(h.Share), prefixed("by ", h.By), quoted(h.Reason))
+		return joinWords("flag", h.Flag, "in", h.Environment, "is given to", formatFlagShare(h.Share), prefixIfSet("by ", h.By), quoteIfSet(h.Reason))
 	case events.EffectUndone:
 		if flag, in, ok := workflows.CutFlagPlace(h.Environment); ok {
-			return join("users in", in, "have again what they had of", flag)
+			return joinWords("users in", in, "have again what they had of", flag)
 		}
-		return join("undone", prefixed("in environment ", h.Environment), prefixed("– now ", digest(h.Artifact)))
+		return joinWords("undone", prefixIfSet("in environment ", h.Environment), prefixIfSet("– now ", shortDigest(h.Artifact)))
 	case events.EnvironmentGranted:
-		return join("has the lock of", workflows.PlaceInWords(h.Environment))
+		return joinWords("has the lock of", workflows.PlaceInWords(h.Environment))
 	case events.EnvironmentQueued:
-		return join("waits for", workflows.PlaceInWords(h.Environment), prefixed("– ", h.Reason))
+		return joinWords("waits for", workflows.PlaceInWords(h.Environment), prefixIfSet("– ", h.Reason))
 	case events.EnvironmentDeployed:
-		return join("deployed", digest(h.Artifact), "to", h.Environment, h.URL)
+		return joinWords("deployed", shortDigest(h.Artifact), "to", h.Environment, h.URL)
 	case events.EnvironmentReleased:
-		if flag, in, ok := workflows.CutFlagPlace(h.Environment); ok { // users keep it
-			return join("returned the lock of flag", flag, "in", in)
+		if flag, in, ok := workflows.CutFlagPlace(h.Environment); ok { // only the lock is returned; users keep the flag
+			return joinWords("returned the lock of flag", flag, "in", in)
 		}
-		return join("released environment", h.Environment)
+		return joinWords("released environment", h.Environment)
 	case events.ChildStarted:
-		return join("waits for run", h.Child)
+		return joinWords("waits for run", h.Child)
 	case events.MemberLeft:
-		return join("was skipped:", h.Reason)
+		return joinWords("was skipped:", h.Reason)
 	case events.KeyQueued:
-		return join("waits for the concurrency key", h.Key)
+		return joinWords("waits for the concurrency key", h.Key)
 	case events.KeyGranted:
-		return join("has the concurrency key", h.Key)
+		return joinWords("has the concurrency key", h.Key)
 	case events.KeyReleased:
-		return join("released the concurrency key", h.Key)
+		return joinWords("released the concurrency key", h.Key)
 	case events.EventMatched:
-		return join("event started", strings.Join(h.Runs, ", "), causeText(h.Cause))
+		return joinWords("event started", strings.Join(h.Runs, ", "), formatCause(h.Cause))
 	case events.EventIgnored:
-		return join("event started nothing:", strings.Join(h.Reasons, "; "), causeText(h.Cause))
+		return joinWords("event started nothing:", strings.Join(h.Reasons, "; "), formatCause(h.Cause))
 	case events.EventRefused:
-		return join("event refused:", strings.Join(h.Reasons, "; "), causeText(h.Cause))
+		return joinWords("event refused:", strings.Join(h.Reasons, "; "), formatCause(h.Cause))
 	case events.DefinitionApplied:
-		return join("in force"+atCommit(h)+":", strings.Join(shortDigests(h.Definitions), ", "), list("weaker: ", h.Warnings))
+		return joinWords("in force"+formatCommitSuffix(h)+":", strings.Join(shortDigests(h.Definitions), ", "), parenthesizeList("weaker: ", h.Warnings))
 	case events.DefinitionRemoved:
-		return join("no longer in force"+atCommit(h)+":", strings.Join(shortDigests(h.Definitions), ", "), list("weaker: ", h.Warnings))
+		return joinWords("no longer in force"+formatCommitSuffix(h)+":", strings.Join(shortDigests(h.Definitions), ", "), parenthesizeList("weaker: ", h.Warnings))
 	case events.DefinitionRefused:
-		return join("refused"+atCommit(h)+":", strings.Join(h.Reasons, "; "))
+		return joinWords("refused"+formatCommitSuffix(h)+":", strings.Join(h.Reasons, "; "))
 	case events.DefinitionRecovered:
-		return join("valid again"+atCommit(h)+":", h.By)
+		return joinWords("valid again"+formatCommitSuffix(h)+":", h.By)
 	case events.DefinitionUnreachable:
-		return join("cannot be read:", h.By+":", h.Reason)
+		return joinWords("cannot be read:", h.By+":", h.Reason)
 	case events.StoreFrozen:
-		return join("the store accepts no writes:", h.Reason)
+		return joinWords("the store accepts no writes:", h.Reason)
 	case events.StoreRecovered:
-		return join("the store accepts writes again:", h.By)
+		return joinWords("the store accepts writes again:", h.By)
 	case events.PartitionStopped:
-		return join("a partition is stopped:", h.Reason)
+		return joinWords("a partition is stopped:", h.Reason)
 	case events.PartitionResumed:
-		return join(h.By, "resumed a partition:", h.Reason)
+		return joinWords(h.By, "resumed a partition:", h.Reason)
 	case events.ClockStepped:
-		return join("timers are held:", h.Reason)
+		return joinWords("timers are held:", h.Reason)
 	case events.Notification:
-		return join("notified", h.Channel+":", h.Text)
+		return joinWords("notified", h.Channel+":", h.Text)
 	case events.NotificationCollected:
-		return join("kept for the next digest of", h.Channel)
+		return joinWords("kept for the next digest of", h.Channel)
 	case events.NotificationFailed:
-		return join("could not notify", h.Channel+":", errorText(h.Error))
+		return joinWords("could not notify", h.Channel+":", formatTaskError(h.Error))
 	}
-	return join(e.Source, e.Subject)
+	return joinWords(e.Source, e.Subject)
 }
 
-// word is the word of an event that says how it went, for its colour.
-func word(e *events.Event, h *events.Happening) string {
+// eventStatus returns the status eventStatus that determines an event's color.
+func eventStatus(e *events.Event, h *events.Happening) string {
 	switch e.Type {
 	case events.RunHeld, events.RunPaused, events.ApprovalRequested, events.TaskRetrying, events.EnvironmentQueued, events.EnvironmentClosed, events.KeyQueued, events.ClockStepped,
 		events.DeploymentSkipped, events.DeploymentWarning:
@@ -195,132 +195,135 @@ func word(e *events.Event, h *events.Happening) string {
 	return h.Outcome
 }
 
-// eventLine is an event on one line: time, run where wanted, state, what.
-func (a *app) eventLine(e *events.Event, withRun bool) string {
+// formatEventLine formats an event as its time, run (if withRun is set), state and
+// description, followed by any error output.
+func (a *app) formatEventLine(e *events.Event, withRun bool) string {
 	h, err := events.DecodeHappening(e)
 	if err != nil || !strings.HasPrefix(e.Type, events.TypePrefix) {
-		return fmt.Sprintf("%s  %s  %s", stamp(e.Time), oneLine(e.Type), oneLine(join(e.Source, e.Subject, e.ID)))
+		return fmt.Sprintf("%s  %s  %s", formatTime(e.Time), oneLine(e.Type), oneLine(joinWords(e.Source, e.Subject, e.ID)))
 	}
-	below := a.errorOnce(h)
+	below := a.splitEventError(h)
 	var b strings.Builder
-	b.WriteString(stamp(e.Time) + "  ")
+	b.WriteString(formatTime(e.Time) + "  ")
 	if withRun {
 		fmt.Fprintf(&b, "%-16s  ", oneLine(cmp.Or(h.Run, "-")))
 	}
 	fmt.Fprintf(&b, "%-14s  ", oneLine(cmp.Or(h.State, "-")))
-	b.WriteString(paint(a.stdout, word(e, h), oneLine(describe(e, h))))
+	b.WriteString(colorize(a.stdout, eventStatus(e, h), oneLine(describeEvent(e, h))))
 	for _, line := range below {
-		b.WriteString("\n    | " + clean(line))
+		b.WriteString("\n    | " + stripControlChars(line))
 	}
 	return b.String()
 }
 
-// shownLines is how many lines of what a failed command printed are shown.
-const shownLines = 10
+// maxErrorOutputLines is the number of output lines shown for a failed command.
+const maxErrorOutputLines = 10
 
-// errorOnce leaves in a happening the first line of its error, and gives the
-// lines that stand below it. What the events before have told already, of the
-// task and the state, is left out but for the code.
-func (a *app) errorOnce(h *events.Happening) (below []string) {
+// splitEventError shortens h's error message to its first line and returns the last
+// lines of the rest. If the previous error had the same message, only the error code
+// is kept.
+func (a *app) splitEventError(h *events.Happening) (below []string) {
 	if h.Error == nil || h.Error.Message == "" {
 		return nil
 	}
-	told := *h.Error
-	if a.toldError == h.Error.Message {
-		told.Message = ""
+	shortened := *h.Error
+	if a.lastEventError == h.Error.Message {
+		shortened.Message = ""
 	} else {
-		a.toldError = h.Error.Message
+		a.lastEventError = h.Error.Message
 		lines := strings.Split(strings.TrimSpace(h.Error.Message), "\n")
-		told.Message, below = lines[0], lines[max(1, len(lines)-shownLines):]
+		shortened.Message, below = lines[0], lines[max(1, len(lines)-maxErrorOutputLines):]
 	}
-	h.Error = &told
+	h.Error = &shortened
 	return below
 }
 
-// atCommit is " at 1f2e3d4c5b6a by ana@acme.example" of a source of definitions.
-func atCommit(h *events.Happening) string {
+// formatCommitSuffix returns a suffix such as " at 1f2e3d4c5b6a by ana@acme.example"
+// for a definition event, or "" if it has no commit.
+func formatCommitSuffix(h *events.Happening) string {
 	if h.Commit == "" {
 		return ""
 	}
-	return join(" at "+commit(h.Commit), prefixed("by ", h.Author))
+	return joinWords(" at "+shortCommit(h.Commit), prefixIfSet("by ", h.Author))
 }
 
-// shortDigests shortens the digests behind names: "Workflow/release sha256:…".
+// shortDigests shortens the digest in entries of the form "Workflow/release
+// sha256:…".
 func shortDigests(definitions []string) []string {
 	var out []string
 	for _, d := range definitions {
 		if at := strings.LastIndexByte(d, ' '); at > 0 {
-			d = d[:at+1] + digest(d[at+1:])
+			d = d[:at+1] + shortDigest(d[at+1:])
 		}
 		out = append(out, d)
 	}
 	return out
 }
 
-// join joins the parts that are not empty with spaces.
-func join(parts ...string) string {
+// joinWords joins the non-empty parts with spaces.
+func joinWords(parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), " ")
 }
 
-func shareText(share *int) string {
+func formatFlagShare(share *int) string {
 	if share == nil || *share == 0 {
 		return "nobody"
 	}
 	return fmt.Sprintf("%d %% of the users", *share)
 }
 
-func prefixed(prefix, s string) string {
+func prefixIfSet(prefix, s string) string {
 	if s == "" {
 		return ""
 	}
 	return prefix + s
 }
 
-func quoted(s string) string {
+func quoteIfSet(s string) string {
 	if s == "" {
 		return ""
 	}
-	return strconv.Quote(clean(s))
+	return strconv.Quote(stripControlChars(s))
 }
 
-func list(head string, items []string) string {
+func parenthesizeList(prefix string, items []string) string {
 	if len(items) == 0 {
 		return ""
 	}
-	return "(" + head + strings.Join(items, "; ") + ")"
+	return "(" + prefix + strings.Join(items, "; ") + ")"
 }
 
-func arrow(to string) string { return prefixed("→ ", to) }
+func formatNextState(to string) string { return prefixIfSet("→ ", to) }
 
-func attempt(h *events.Happening) string {
+func formatRetryAttempt(h *events.Happening) string {
 	if h.Attempt < 2 {
 		return ""
 	}
 	return "(attempt " + strconv.Itoa(h.Attempt) + ")"
 }
 
-func took(h *events.Happening) string {
+func formatElapsed(h *events.Happening) string {
 	if h.DurationMs <= 0 {
 		return ""
 	}
-	return "in " + short(time.Duration(h.DurationMs)*time.Millisecond)
+	return "in " + formatDuration(time.Duration(h.DurationMs)*time.Millisecond)
 }
 
-func until(t *time.Time) string {
+func formatUntil(t *time.Time) string {
 	if t == nil {
 		return ""
 	}
-	return "until " + stamp(*t)
+	return "until " + formatTime(*t)
 }
 
-func errorText(e *events.TaskError) string {
+func formatTaskError(e *events.TaskError) string {
 	if e == nil {
 		return ""
 	}
 	return strings.TrimSpace("[" + e.Code + "] " + e.Message)
 }
 
-func causeText(c *events.Cause) string {
+func formatCause(c *events.Cause) string {
 	if c == nil {
 		return ""
 	}

@@ -14,16 +14,16 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// compared is the output of diff as JSON.
-type compared struct {
+// diffOutput is the JSON output of penstock diff.
+type diffOutput struct {
 	Same    bool             `json:"same"`
-	Weaker  int              `json:"weaker"` // how many changes weaken something
+	Weaker  int              `json:"weaker"` // number of changes that weaken a safeguard
 	Changes []compare.Change `json:"changes"`
 }
 
 func (a *app) diffCommand() *cobra.Command {
 	var files []string
-	var places bool
+	var environments bool
 	cmd := &cobra.Command{
 		Use:   "diff OLD NEW | diff -f FILE|DIR|- | diff --environment ENVIRONMENT ENVIRONMENT",
 		Short: "Explain what a change of definitions means, or what differs between two environments",
@@ -47,7 +47,7 @@ errors.`,
   penstock diff old/ new/ -o json | jq '.changes[] | select(.weaker)'`,
 		Args: func(cmd *cobra.Command, arg []string) error {
 			switch {
-			case places && (len(files) > 0 || len(arg) != 2):
+			case environments && (len(files) > 0 || len(arg) != 2):
 				return usagef("penstock diff --environment needs the names of two environments, and nothing else").withHint("penstock diff --environment staging production")
 			case len(files) > 0 && len(arg) > 0:
 				return usagef("penstock diff -f compares with the definitions in force; remove %s", arg[0])
@@ -57,83 +57,84 @@ errors.`,
 			return nil
 		},
 		ValidArgsFunction: func(cmd *cobra.Command, before []string, prefix string) ([]string, cobra.ShellCompDirective) {
-			if !places {
+			if !environments {
 				return nil, cobra.ShellCompDirectiveDefault
 			}
-			return a.complete(completeEnvironments, completeEnvironments)(cmd, before, prefix)
+			return a.completeArgs(completeEnvironments, completeEnvironments)(cmd, before, prefix)
 		},
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			if places {
+			if environments {
 				return a.diffEnvironments(cmd.Context(), arg)
 			}
-			before, after, err := a.toCompare(cmd, files, arg)
+			before, after, err := a.loadCatalogsToCompare(cmd, files, arg)
 			if err != nil {
-				return trouble(err)
+				return asDiffFailure(err)
 			}
-			return a.printCompared(compare.Catalogs(before, after))
+			return a.printDefinitionDiff(compare.Catalogs(before, after))
 		},
 	}
 	cmd.Flags().StringArrayVarP(&files, "filename", "f", nil, "`FILE` or directory to compare with the definitions in force, - for stdin; repeatable")
-	cmd.Flags().BoolVar(&places, "environment", false, "compare two environments")
+	cmd.Flags().BoolVar(&environments, "environment", false, "compare two environments")
 	return cmd
 }
 
-// trouble gives a failure the exit code that tells it from a difference.
-func trouble(err error) error {
+// asDiffFailure converts err to a failure whose exit code is not 1, which diff
+// reserves for differences.
+func asDiffFailure(err error) error {
 	f := *asFailure(context.Background(), err)
-	if f.exit == exitFailed {
-		f.exit = exitUsage
+	if f.exitCode == exitFailed {
+		f.exitCode = exitUsage
 	}
 	return &f
 }
 
-func (a *app) toCompare(cmd *cobra.Command, files, arg []string) (before, after *workflows.Catalog, err error) {
+func (a *app) loadCatalogsToCompare(cmd *cobra.Command, files, arg []string) (before, after *workflows.Catalog, err error) {
 	if len(files) == 0 {
 		var sets [2]*parse.Set
 		bad := false
 		for i, name := range arg {
-			set, serious, err := a.lookAtFiles(name)
+			set, serious, err := a.parseFilesLeniently(name)
 			if err != nil {
 				return nil, nil, err
 			}
 			sets[i], bad = set, bad || serious
 		}
 		if bad {
-			return nil, nil, unread()
+			return nil, nil, unreadableDefinitionsError()
 		}
 		return sets[0].Catalog(), sets[1].Catalog(), nil
 	}
-	news, unreadable, err := a.definitionFiles(files)
+	newFiles, unreadable, err := a.readDefinitionFiles(files)
 	if err != nil {
 		return nil, nil, err
 	}
-	standing, err := a.documents(cmd.Context())
+	active, err := a.fetchActiveDocuments(cmd.Context())
 	if err != nil {
 		return nil, nil, err
 	}
-	old, problems := parse.LookAt(standing)
-	set, more := parse.LookOver(standing, news)
-	if a.tellProblems(slices.Concat(unreadable, problems, more)) {
-		return nil, nil, unread()
+	old, problems := parse.LookAt(active)
+	set, more := parse.LookOver(active, newFiles)
+	if a.printProblems(slices.Concat(unreadable, problems, more)) {
+		return nil, nil, unreadableDefinitionsError()
 	}
 	return old.Catalog(), set.Catalog(), nil
 }
 
-func unread() error {
-	return &failure{exit: exitUsage, code: "invalid", message: "some definitions cannot be read, so nothing is compared"}
+func unreadableDefinitionsError() error {
+	return &failure{exitCode: exitUsage, code: "invalid", message: "some definitions cannot be read, so nothing is compared"}
 }
 
-func (a *app) printCompared(changes []compare.Change) error {
-	out := compared{Same: len(changes) == 0, Changes: nonNil(changes)}
+func (a *app) printDefinitionDiff(changes []compare.Change) error {
+	out := diffOutput{Same: len(changes) == 0, Changes: nonNil(changes)}
 	for _, c := range changes {
 		if c.Weaker {
 			out.Weaker++
 		}
 	}
-	if err := show(a, out, func(compared) {
+	if err := printResult(a, out, func(diffOutput) {
 		for _, c := range changes {
 			if c.Weaker {
-				fmt.Fprintln(a.stdout, paint(a.stdout, "problem", "! weaker: "+oneLine(c.String())))
+				fmt.Fprintln(a.stdout, colorize(a.stdout, "problem", "! weaker: "+oneLine(c.String())))
 			} else {
 				fmt.Fprintln(a.stdout, "  "+oneLine(c.String()))
 			}
@@ -141,44 +142,45 @@ func (a *app) printCompared(changes []compare.Change) error {
 	}); err != nil {
 		return err
 	}
-	return differ(len(changes) > 0)
+	return diffExitStatus(len(changes) > 0)
 }
 
-// differ tells a difference by the exit code alone.
-func differ(some bool) error {
-	if some {
-		return &failure{exit: exitFailed}
+// diffExitStatus returns a failure with exit code 1 and no message if differs is
+// set, and nil otherwise.
+func diffExitStatus(differs bool) error {
+	if differs {
+		return &failure{exitCode: exitFailed}
 	}
 	return nil
 }
 
-// comparedPlaces is the output of diff --environment as JSON.
-type comparedPlaces struct {
-	Same        bool              `json:"same"`
-	Differences []placeDifference `json:"differences"`
+// environmentDiffOutput is the JSON output of penstock diff --environment.
+type environmentDiffOutput struct {
+	Same        bool                    `json:"same"`
+	Differences []environmentDifference `json:"differences"`
 }
 
-type placeDifference struct {
-	Key    string            `json:"key"`    // "artifact", "config replicas"
-	Values map[string]string `json:"values"` // by environment; "" where it has none
+type environmentDifference struct {
+	Key    string            `json:"key"`    // for example "artifact" or "config replicas"
+	Values map[string]string `json:"values"` // by environment name; "" if unset
 }
 
-// diffEnvironments shows what differs between two environments.
+// diffEnvironments prints the differences between two environments.
 func (a *app) diffEnvironments(ctx context.Context, names []string) error {
 	list, err := fetch[events.Environments](ctx, a, events.VerbEnvironments, nil)
 	if err != nil {
-		return trouble(err)
+		return asDiffFailure(err)
 	}
-	docs, err := a.documents(ctx)
+	docs, err := a.fetchActiveDocuments(ctx)
 	if err != nil {
-		return trouble(err)
+		return asDiffFailure(err)
 	}
 	set, _ := parse.LookAt(docs)
 	catalog := set.Catalog()
 	var live [2]events.EnvironmentView
 	for i, name := range names {
 		if catalog.Environments[name] == nil {
-			return (&failure{exit: exitUsage, code: events.CodeNotFound, message: "there is no environment " + name}).withHint("penstock environments lists them")
+			return (&failure{exitCode: exitUsage, code: events.CodeNotFound, message: "there is no environment " + name}).withHint("penstock environments lists them")
 		}
 		names[i] = catalog.Called(name)
 		for _, e := range list.Environments {
@@ -187,11 +189,12 @@ func (a *app) diffEnvironments(ctx context.Context, names []string) error {
 			}
 		}
 	}
-	return a.printPlaces(names, append(a.versions(live), compare.Environments(catalog, catalog.Environments[names[0]], catalog.Environments[names[1]])...))
+	return a.printEnvironmentDiff(names, append(a.diffLiveVersions(live), compare.Environments(catalog, catalog.Environments[names[0]], catalog.Environments[names[1]])...))
 }
 
-// versions tells what is deployed in two environments, where that differs.
-func (a *app) versions(live [2]events.EnvironmentView) []compare.Difference {
+// diffLiveVersions returns the differences between the diffLiveVersions deployed in two
+// environments, or nil if they run the same artifact.
+func (a *app) diffLiveVersions(live [2]events.EnvironmentView) []compare.Difference {
 	if events.ArtifactDigest(live[0].Artifact) == events.ArtifactDigest(live[1].Artifact) {
 		return nil
 	}
@@ -205,29 +208,29 @@ func (a *app) versions(live [2]events.EnvironmentView) []compare.Difference {
 	return rows
 }
 
-func (a *app) printPlaces(names []string, found []compare.Difference) error {
-	out := comparedPlaces{Same: len(found) == 0, Differences: []placeDifference{}}
-	t := table{head: []string{"", strings.ToUpper(names[0]), strings.ToUpper(names[1])}}
+func (a *app) printEnvironmentDiff(names []string, found []compare.Difference) error {
+	out := environmentDiffOutput{Same: len(found) == 0, Differences: []environmentDifference{}}
+	t := table{header: []string{"", strings.ToUpper(names[0]), strings.ToUpper(names[1])}}
 	for _, d := range found {
-		out.Differences = append(out.Differences, placeDifference{Key: d.Key, Values: map[string]string{names[0]: d.Values[0], names[1]: d.Values[1]}})
+		out.Differences = append(out.Differences, environmentDifference{Key: d.Key, Values: map[string]string{names[0]: d.Values[0], names[1]: d.Values[1]}})
 		switch d.Key {
 		case "artifact":
-			d.Values = [2]string{digest(d.Values[0]), digest(d.Values[1])}
+			d.Values = [2]string{shortDigest(d.Values[0]), shortDigest(d.Values[1])}
 		case "deployed":
 			for i, at := range d.Values {
-				d.Values[i] = strings.Replace(at, "T", " ", 1) // as stamp writes it
+				d.Values[i] = strings.Replace(at, "T", " ", 1) // match formatTime
 			}
 		case "commit":
-			d.Values = [2]string{commit(d.Values[0]), commit(d.Values[1])}
+			d.Values = [2]string{shortCommit(d.Values[0]), shortCommit(d.Values[1])}
 		}
-		t.add(d.Key, d.Values[0], d.Values[1])
+		t.addRow(d.Key, d.Values[0], d.Values[1])
 	}
-	if err := show(a, out, func(comparedPlaces) {
+	if err := printResult(a, out, func(environmentDiffOutput) {
 		if len(found) > 0 {
 			t.print(a.stdout, "")
 		}
 	}); err != nil {
 		return err
 	}
-	return differ(len(found) > 0)
+	return diffExitStatus(len(found) > 0)
 }

@@ -29,30 +29,30 @@ spec:
   breakGlass: {roles: [lead], reviewWithin: 24h}
 `
 
-func TestEnvironmentsAreCompared(t *testing.T) {
-	f := newFake(t)
+func TestDiff_Environments(t *testing.T) {
+	f := newFakeEngine(t)
 	var docs []events.DefinitionText
 	for i, text := range strings.Split(twoEnvironments, "---\n") {
 		docs = append(docs, events.DefinitionText{Definition: events.Definition{Kind: "Environment", Name: []string{"staging", "live"}[i], File: "environments.yaml"}, Line: 1, Text: text})
 	}
-	f.gives(events.VerbTexts, events.DefinitionPage{Documents: docs})
+	f.stubResults(events.VerbTexts, events.DefinitionPage{Documents: docs})
 	view := func(name, artifact string, at time.Duration) events.EnvironmentView {
 		return events.EnvironmentView{Name: name, Artifact: "sha256:" + strings.Repeat(artifact, 32), Commit: strings.Repeat(artifact, 20), Run: "r-" + artifact, At: ptr(ago(at))}
 	}
-	f.gives(events.VerbEnvironments, events.Environments{Environments: []events.EnvironmentView{view("live", "1f", 26*time.Hour), view("staging", "2a", time.Hour)}})
+	f.stubResults(events.VerbEnvironments, events.Environments{Environments: []events.EnvironmentView{view("live", "1f", 26*time.Hour), view("staging", "2a", time.Hour)}})
 	for name, args := range map[string][]string{
 		"diff-environments":      {"diff", "--environment", "staging", "production"},
 		"diff-environments-json": {"diff", "--environment", "staging", "live", "-o", "json"},
 	} {
-		t.Run(name, func(t *testing.T) { golden(t, name, args, penstock(t, args...)) })
+		t.Run(name, func(t *testing.T) { checkGolden(t, name, args, runCLI(t, args...)) })
 	}
-	if got := penstock(t, "diff", "--environment", "live", "production"); got.code != exitOK || got.out != "" {
+	if got := runCLI(t, "diff", "--environment", "live", "production"); got.code != exitOK || got.out != "" {
 		t.Errorf("one environment by two names: %+v", got)
 	}
-	if got := penstock(t, "diff", "--environment", "live", "qa"); got.code != exitUsage || !strings.Contains(got.stderr, "no environment qa") {
+	if got := runCLI(t, "diff", "--environment", "live", "qa"); got.code != exitUsage || !strings.Contains(got.stderr, "no environment qa") {
 		t.Errorf("an environment that is not there: %+v", got)
 	}
-	if got := penstock(t, "diff", "--environment", "live"); got.code != exitUsage {
+	if got := runCLI(t, "diff", "--environment", "live"); got.code != exitUsage {
 		t.Errorf("one environment: %+v", got)
 	}
 }

@@ -18,22 +18,22 @@ import (
 	"github.com/penstock-cd/penstock/integration/pages"
 )
 
-// each calls fn for every command that does something.
-func each(c *cobra.Command, fn func(*cobra.Command)) {
+// forEachLeafCommand calls fn for every visible command that has no subcommands.
+func forEachLeafCommand(c *cobra.Command, fn func(*cobra.Command)) {
 	for _, sub := range c.Commands() {
 		if len(sub.Commands()) == 0 && sub.Name() != "help" && !sub.Hidden {
 			fn(sub)
 		}
-		each(sub, fn)
+		forEachLeafCommand(sub, fn)
 	}
 }
 
 var update = flag.Bool("update", false, "write the generated parts of the documentation")
 
-func TestThePageListsTheCommandsAndTheirFlags(t *testing.T) {
-	root := newApp(nil, nil, nil).root()
+func TestCLIPage_ListsCommandsAndFlags(t *testing.T) {
+	root := newApp(nil, nil, nil).rootCommand()
 	var text strings.Builder
-	for _, g := range groups {
+	for _, g := range helpGroups {
 		var rows [][]string
 		for _, c := range root.Commands() {
 			if c.GroupID == g.ID && !c.Hidden && c.Name() != "help" {
@@ -45,14 +45,14 @@ func TestThePageListsTheCommandsAndTheirFlags(t *testing.T) {
 	pages.Holds(t, "docs/cli.md", "commands", text.String(), *update)
 }
 
-// holdsOthers reports whether a command does nothing itself.
-func holdsOthers(c *cobra.Command) bool {
-	return c.RunE == nil || reflect.ValueOf(c.RunE).Pointer() == reflect.ValueOf(needsCommand).Pointer()
+// isParentCommand reports whether c only groups subcommands.
+func isParentCommand(c *cobra.Command) bool {
+	return c.RunE == nil || reflect.ValueOf(c.RunE).Pointer() == reflect.ValueOf(requireSubcommand).Pointer()
 }
 
-// commandRows describes a command and those below it, in a row for each.
+// commandRows returns a table row for c and for each of its subcommands.
 func commandRows(c *cobra.Command, before string) (rows [][]string) {
-	holds := holdsOthers(c)
+	holds := isParentCommand(c)
 	switch {
 	case c.CommandPath() == "penstock completion":
 		return [][]string{{"`penstock completion SHELL`", "Print completion for bash, zsh, fish or powershell; it knows runs and workflows", ""}}
@@ -73,7 +73,7 @@ func commandRows(c *cobra.Command, before string) (rows [][]string) {
 	}
 	kinds := ""
 	for _, sub := range c.Commands() {
-		if c.Name() == "auth" && sub.Name() != "session" && len(sub.Commands()) > 0 { // the same for each kind; workers have one flag more
+		if c.Name() == "auth" && sub.Name() != "session" && len(sub.Commands()) > 0 { // all kinds have the same subcommands, so list only worker's
 			if kinds += "|" + sub.Name(); sub.Name() != bus.KindWorker {
 				continue
 			}
@@ -91,30 +91,30 @@ func commandRows(c *cobra.Command, before string) (rows [][]string) {
 	return rows
 }
 
-// shown finds the command lines of penstock in documentation: in fenced blocks
-// of shell, and between backticks.
+// These patterns find penstock command lines in documentation, in shell code blocks
+// and in inline code.
 var (
-	shellBlock = regexp.MustCompile("(?ms)^```(?:sh|bash|console|shell)?(?: [^\n]*)?\n(.*?)^```$")
-	fence      = regexp.MustCompile("(?ms)^```.*?^```$")
-	backticks  = regexp.MustCompile("`((?:go run \\./cmd/)?penstock [^`]+)`")
-	callOf     = regexp.MustCompile(`(?:^|[|;&(])\s*(?:\w+=\S*\s+)*(?:go run )?(?:\S*/)?penstock((?:\s+[^|;&()\n]+)?)`)
-	quotedText = regexp.MustCompile(`'[^']*'|"[^"]*"`)
+	shellBlock         = regexp.MustCompile("(?ms)^```(?:sh|bash|console|shell)?(?: [^\n]*)?\n(.*?)^```$")
+	fencedBlock        = regexp.MustCompile("(?ms)^```.*?^```$")
+	inlineCommand      = regexp.MustCompile("`((?:go run \\./cmd/)?penstock [^`]+)`")
+	penstockInvocation = regexp.MustCompile(`(?:^|[|;&(])\s*(?:\w+=\S*\s+)*(?:go run )?(?:\S*/)?penstock((?:\s+[^|;&()\n]+)?)`)
+	quotedText         = regexp.MustCompile(`'[^']*'|"[^"]*"`)
 )
 
-func shown(text string) (lines []string) {
+func extractCommandLines(text string) (lines []string) {
 	var blocks []string
 	for _, m := range shellBlock.FindAllStringSubmatch(text, -1) {
 		blocks = append(blocks, strings.ReplaceAll(m[1], "\\\n", " "))
 	}
-	for _, m := range backticks.FindAllStringSubmatch(fence.ReplaceAllString(text, ""), -1) {
-		if m[1] != "penstock task group" { // what a signature of tasks begins with
+	for _, m := range inlineCommand.FindAllStringSubmatch(fencedBlock.ReplaceAllString(text, ""), -1) {
+		if m[1] != "penstock task group" { // the prefix of a signed task, not a command
 			blocks = append(blocks, strings.NewReplacer("\n", " ", `\|`, ",").Replace(m[1]))
 		}
 	}
 	for _, block := range blocks {
 		for line := range strings.Lines(block) {
 			line, _, _ = strings.Cut(quotedText.ReplaceAllString(line, "TEXT"), " #")
-			for _, m := range callOf.FindAllStringSubmatch(line, -1) {
+			for _, m := range penstockInvocation.FindAllStringSubmatch(line, -1) {
 				lines = append(lines, m[1])
 			}
 		}
@@ -122,11 +122,11 @@ func shown(text string) (lines []string) {
 	return lines
 }
 
-// mistake says what is wrong with a command line as far as its words tell:
-// there must be such a command, and it must have the flags.
-func mistake(root *cobra.Command, line string) string {
+// checkCommandLine returns why a command line is invalid, or "" if its command and
+// flags exist.
+func checkCommandLine(root *cobra.Command, line string) string {
 	cmd := root
-	value := false // the word is that of the flag before
+	value := false // the word is the previous flag's value
 	for word := range strings.FieldsSeq(line) {
 		if value {
 			value = false
@@ -137,7 +137,7 @@ func mistake(root *cobra.Command, line string) string {
 			return ""
 		case strings.HasPrefix(word, "-") && word != "-":
 			name, _, given := strings.Cut(strings.TrimLeft(word, "-"), "=")
-			cmd.InheritedFlags() // makes the flags of its parents known to it
+			cmd.InheritedFlags() // merges the parents' flags into cmd
 			long := cmd.Flag(name)
 			if len(name) == 1 {
 				long = cmp.Or(cmd.Flags().ShorthandLookup(name), cmd.InheritedFlags().ShorthandLookup(name))
@@ -148,7 +148,7 @@ func mistake(root *cobra.Command, line string) string {
 			value = long != nil && long.NoOptDefVal == "" && !given
 		case len(cmd.Commands()) > 0 && strings.Contains(word, ","): // add|list|revoke in a table
 			for name := range strings.SplitSeq(word, ",") {
-				if why := mistake(cmd, name); why != "" {
+				if why := checkCommandLine(cmd, name); why != "" {
 					return why
 				}
 			}
@@ -157,7 +157,7 @@ func mistake(root *cobra.Command, line string) string {
 			sub, _, err := cmd.Find([]string{word})
 			if err == nil && sub != cmd {
 				cmd = sub
-			} else if (holdsOthers(cmd) || !cmd.HasParent()) && strings.ToUpper(word) != word {
+			} else if (isParentCommand(cmd) || !cmd.HasParent()) && strings.ToUpper(word) != word {
 				return cmd.CommandPath() + " has no command " + word
 			}
 		}
@@ -165,21 +165,21 @@ func mistake(root *cobra.Command, line string) string {
 	return ""
 }
 
-func TestEveryCommandLineInTheDocumentationExists(t *testing.T) {
+func TestDocumentation_CommandLinesExist(t *testing.T) {
 	pages, err := filepath.Glob("../../docs/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	root := newApp(nil, nil, nil).root()
+	root := newApp(nil, nil, nil).rootCommand()
 	root.InitDefaultCompletionCmd()
 	for _, name := range append(pages, "../../README.md") {
 		page, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		lines := shown(string(page))
+		lines := extractCommandLines(string(page))
 		for _, line := range lines {
-			if why := mistake(root, line); why != "" {
+			if why := checkCommandLine(root, line); why != "" {
 				t.Errorf("%s: penstock%s: %s", name, line, why)
 			}
 		}
@@ -190,12 +190,12 @@ func TestEveryCommandLineInTheDocumentationExists(t *testing.T) {
 }
 
 var (
-	pageLink = regexp.MustCompile(`\]\(([^)#\s]*)(?:#([^)\s]+))?\)`)
-	heading  = regexp.MustCompile(`(?m)^#+ (.*)$`)
-	unlinked = regexp.MustCompile(`[^\pL\pN _-]`) // what the anchor of a heading lacks
+	pageLink       = regexp.MustCompile(`\]\(([^)#\s]*)(?:#([^)\s]+))?\)`)
+	heading        = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	nonAnchorChars = regexp.MustCompile(`[^\pL\pN _-]`) // characters that a heading's anchor omits
 )
 
-func TestLinksInTheDocumentationLeadSomewhere(t *testing.T) {
+func TestDocumentation_LinksResolve(t *testing.T) {
 	names, err := filepath.Glob("../../docs/*.md")
 	if err != nil {
 		t.Fatal(err)
@@ -207,9 +207,9 @@ func TestLinksInTheDocumentationLeadSomewhere(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		texts[name] = fence.ReplaceAllString(string(p), "")
+		texts[name] = fencedBlock.ReplaceAllString(string(p), "")
 		for _, m := range heading.FindAllStringSubmatch(texts[name], -1) {
-			anchors[name+"#"+strings.ReplaceAll(strings.ToLower(unlinked.ReplaceAllString(m[1], "")), " ", "-")] = true
+			anchors[name+"#"+strings.ReplaceAll(strings.ToLower(nonAnchorChars.ReplaceAllString(m[1], "")), " ", "-")] = true
 		}
 	}
 	for name, text := range texts {
@@ -231,8 +231,8 @@ func TestLinksInTheDocumentationLeadSomewhere(t *testing.T) {
 	}
 }
 
-func TestACommandLineThatDoesNotExistIsFound(t *testing.T) {
-	root := newApp(nil, nil, nil).root()
+func TestCheckCommandLine_FindsErrors(t *testing.T) {
+	root := newApp(nil, nil, nil).rootCommand()
 	for text, want := range map[string]string{
 		"```sh\npenstock frobnicate\n```":                                  "penstock has no command frobnicate",
 		"see `penstock auth user ad marta`":                                "penstock auth user has no command ad",
@@ -243,8 +243,8 @@ func TestACommandLineThatDoesNotExistIsFound(t *testing.T) {
 		"`penstock auth worker add\\|lost`":                                "penstock auth worker has no command lost",
 	} {
 		var got []string
-		for _, line := range shown(text) {
-			if why := mistake(root, line); why != "" {
+		for _, line := range extractCommandLines(text) {
+			if why := checkCommandLine(root, line); why != "" {
 				got = append(got, why)
 			}
 		}
@@ -254,9 +254,9 @@ func TestACommandLineThatDoesNotExistIsFound(t *testing.T) {
 	}
 }
 
-func TestEveryCommandSaysWhatItDoesWithAnExample(t *testing.T) {
-	each(newApp(nil, nil, nil).root(), func(c *cobra.Command) {
-		if c.Parent().Name() == "completion" { // cobra's own
+func TestEveryCommandHasSummaryAndExample(t *testing.T) {
+	forEachLeafCommand(newApp(nil, nil, nil).rootCommand(), func(c *cobra.Command) {
+		if c.Parent().Name() == "completion" { // generated by cobra
 			return
 		}
 		if c.Short == "" || strings.HasSuffix(c.Short, ".") {
@@ -268,17 +268,17 @@ func TestEveryCommandSaysWhatItDoesWithAnExample(t *testing.T) {
 	})
 }
 
-func TestColourIsOnlyForTerminalsThatWantIt(t *testing.T) {
+func TestColor_RequiresTerminalAndHonorsNoColor(t *testing.T) {
 	t.Setenv("TERM", "xterm")
 	for _, value := range []string{"1", "yes", "0"} {
-		if t.Setenv("NO_COLOR", value); wantsColour() {
+		if t.Setenv("NO_COLOR", value); envAllowsColor() {
 			t.Errorf("NO_COLOR=%s: colour is wanted", value)
 		}
 	}
-	if t.Setenv("NO_COLOR", ""); !wantsColour() {
+	if t.Setenv("NO_COLOR", ""); !envAllowsColor() {
 		t.Error("NO_COLOR is empty, and colour is not wanted")
 	}
-	if got := paint(&bytes.Buffer{}, "failed", "failed"); got != "failed" {
+	if got := colorize(&bytes.Buffer{}, "failed", "failed"); got != "failed" {
 		t.Errorf("a pipe gets %q", got)
 	}
 }

@@ -37,7 +37,7 @@ docs/measures.md says how each figure is counted.`,
 			if err != nil {
 				return err
 			}
-			return a.printMeasures(m)
+			return a.printDORAMetrics(m)
 		},
 	}
 	f := c.Flags()
@@ -51,7 +51,7 @@ docs/measures.md says how each figure is counted.`,
 	return c
 }
 
-func (a *app) printMeasures(m events.Measures) error {
+func (a *app) printDORAMetrics(m events.Measures) error {
 	switch a.output {
 	case "json":
 		return a.printJSON(m)
@@ -59,49 +59,49 @@ func (a *app) printMeasures(m events.Measures) error {
 		if err := sheet.Measures(a.stdout, m); err != nil {
 			return err
 		}
-		a.noteMeasures(m)
+		a.printDORACaveats(m)
 		return nil
 	}
-	zone := zoneOf(m)
+	zone := reportTimeZone(m)
 	fmt.Fprintf(a.stdout, "%s to %s\n\n", m.From.In(zone).Format(time.DateOnly), m.To.In(zone).Format(time.DateOnly))
-	t := table{head: []string{"SERVICE", "ENVIRONMENT", "DEPLOYMENTS", "COMMIT TO LIVE", "FAILED", "RECOVERY", "REWORK"}}
+	t := table{header: []string{"SERVICE", "ENVIRONMENT", "DEPLOYMENTS", "COMMIT TO LIVE", "FAILED", "RECOVERY", "REWORK"}}
 	for _, e := range m.Environments {
-		t.add(append([]string{cmp.Or(e.Service, "–"), e.Environment}, measureCells(e)...)...)
+		t.addRow(append([]string{cmp.Or(e.Service, "–"), e.Environment}, doraMetricCells(e)...)...)
 	}
 	if len(m.Total.Weeks) > 0 {
-		t = table{head: append([]string{"WEEK", "BEGINS"}, t.head[2:]...)}
+		t = table{header: append([]string{"WEEK", "BEGINS"}, t.header[2:]...)}
 		for _, w := range m.Total.Weeks {
-			t.add(append([]string{w.Week, w.Begins.In(zone).Format(time.DateOnly)}, measureCells(w)...)...)
+			t.addRow(append([]string{w.Week, w.Begins.In(zone).Format(time.DateOnly)}, doraMetricCells(w)...)...)
 		}
 	}
 	t.print(a.stdout, "")
 	a.printTimeSpent(m)
-	a.noteMeasures(m)
+	a.printDORACaveats(m)
 	return nil
 }
 
-// zoneOf is the zone in which the weeks begin.
-func zoneOf(m events.Measures) *time.Location {
+// reportTimeZone returns the time zone in which the report's weeks start.
+func reportTimeZone(m events.Measures) *time.Location {
 	loc, err := workflows.Zone(m.Zone)
-	if err != nil { // the server knows more zones
+	if err != nil { // the server may know zones that this binary does not
 		return time.UTC
 	}
 	return loc
 }
 
-// measureCells are the five measures in words.
-func measureCells(m events.Measure) []string {
+// doraMetricCells returns the table cells for the five DORA metrics.
+func doraMetricCells(m events.Measure) []string {
 	if m.Deployments == 0 {
 		return []string{"none", "–", "–", "–", "–"}
 	}
-	often := fmt.Sprint(m.Deployments)
+	frequency := fmt.Sprint(m.Deployments)
 	if m.Week == "" && !m.Few {
-		often += fmt.Sprintf(" (%.3g a week)", m.PerWeek)
+		frequency += fmt.Sprintf(" (%.3g a week)", m.PerWeek)
 	}
-	return []string{often, spanText(m.LeadTime), partText(m.Failed, m.FailRate, m), spanText(m.Recovery), partText(m.Rework, m.ReworkRate, m)}
+	return []string{frequency, formatMedian(m.LeadTime), formatDeploymentRatio(m.Failed, m.FailRate, m), formatMedian(m.Recovery), formatDeploymentRatio(m.Rework, m.ReworkRate, m)}
 }
 
-func partText(n int, rate float64, m events.Measure) string {
+func formatDeploymentRatio(n int, rate float64, m events.Measure) string {
 	if n == 0 {
 		return "0"
 	}
@@ -112,20 +112,20 @@ func partText(n int, rate float64, m events.Measure) string {
 	return text
 }
 
-// spanText is a median, with a word where there are too few values.
-func spanText(s events.Span) string {
+// formatMedian formats the median of s, with a note if the sample is too small.
+func formatMedian(s events.Span) string {
 	if s.Of == 0 {
 		return "–"
 	}
-	text := aboutText(time.Duration(s.Median) * time.Second)
+	text := formatRoundedDuration(time.Duration(s.Median) * time.Second)
 	if s.Few {
 		text += " (too few)"
 	}
 	return text
 }
 
-// aboutText is a duration with its two largest units.
-func aboutText(d time.Duration) string {
+// formatRoundedDuration formats d using its two largest units.
+func formatRoundedDuration(d time.Duration) string {
 	day := 24 * time.Hour
 	switch {
 	case d >= 2*day:
@@ -137,18 +137,19 @@ func aboutText(d time.Duration) string {
 	return workflows.ShortDuration(d)
 }
 
-// printTimeSpent shows what the states took. Those in which no time went are left out.
+// printTimeSpent prints the time spent in each state, omitting states that took no
+// time.
 func (a *app) printTimeSpent(m events.Measures) {
-	t := table{head: []string{"WORKFLOW", "STATE", "ENVIRONMENT", "PEOPLE", "QUEUE", "TASKS"}}
+	t := table{header: []string{"WORKFLOW", "STATE", "ENVIRONMENT", "PEOPLE", "QUEUE", "TASKS"}}
 	for _, s := range m.Time {
 		if s.People.Slow+s.Queue.Slow+s.Tasks.Slow == 0 {
 			continue
 		}
 		cells := []string{s.Workflow, s.State, cmp.Or(s.Environment, "–")}
 		for _, of := range []events.Span{s.People, s.Queue, s.Tasks} {
-			cells = append(cells, slowText(of))
+			cells = append(cells, formatMedianAndP90(of))
 		}
-		t.add(cells...)
+		t.addRow(cells...)
 	}
 	if len(t.rows) == 0 {
 		return
@@ -157,35 +158,36 @@ func (a *app) printTimeSpent(m events.Measures) {
 	t.print(a.stdout, "")
 }
 
-func slowText(s events.Span) string {
+func formatMedianAndP90(s events.Span) string {
 	switch {
 	case s.Slow == 0:
 		return "–"
 	case s.Slow == s.Median:
-		return aboutText(time.Duration(s.Median) * time.Second)
+		return formatRoundedDuration(time.Duration(s.Median) * time.Second)
 	}
-	return fmt.Sprintf("%s, %s", aboutText(time.Duration(s.Median)*time.Second), aboutText(time.Duration(s.Slow)*time.Second))
+	return fmt.Sprintf("%s, %s", formatRoundedDuration(time.Duration(s.Median)*time.Second), formatRoundedDuration(time.Duration(s.Slow)*time.Second))
 }
 
-// noteMeasures says what there is to know about the figures.
-func (a *app) noteMeasures(m events.Measures) {
+// printDORACaveats prints notes about data that is estimated or missing from the
+// metrics.
+func (a *app) printDORACaveats(m events.Measures) {
 	started, never, untimed := 0, 0, 0
 	for _, e := range m.Environments {
 		started, never, untimed = started+e.FromStart, never+e.NeverLive, untimed+e.UntimedCommits
 	}
 	if started > 0 {
-		a.note("%s counted from the start of the run: no build reported when the commit was made", count(started, "lead time"))
+		a.printNote("%s counted from the start of the run: no build reported when the commit was made", formatCount(started, "lead time"))
 	}
 	if untimed > 0 {
-		a.note("lead time omits %s whose time no build reported, so the real value may be longer", count(untimed, "older commit"))
+		a.printNote("lead time omits %s whose time no build reported, so the real value may be longer", formatCount(untimed, "older commit"))
 	}
 	if never > 0 {
-		a.note("%s failed without changing anything; these are not deployments", count(never, "attempt"))
+		a.printNote("%s failed without changing anything; these are not deployments", formatCount(never, "attempt"))
 	}
 	if m.Hidden > 0 {
-		a.note("%s omitted: you have no permission to read their runs", count(m.Hidden, "deployment"))
+		a.printNote("%s omitted: you have no permission to read their runs", formatCount(m.Hidden, "deployment"))
 	}
 	if m.Pending > 0 {
-		a.note("%s not counted yet; repeat the command in a moment", count(m.Pending, "run"))
+		a.printNote("%s not counted yet; repeat the command in a moment", formatCount(m.Pending, "run"))
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestDoraShowsFiguresForPeople(t *testing.T) {
-	f := newFake(t)
+func TestDora_PrintsMetrics(t *testing.T) {
+	f := newFakeEngine(t)
 	monday := time.Date(2026, 2, 22, 23, 0, 0, 0, time.UTC)
 	m := events.Measures{From: now.AddDate(0, 0, -90), To: now, Zone: "Europe/Stockholm",
 		Environments: []events.Measure{
@@ -24,8 +24,8 @@ func TestDoraShowsFiguresForPeople(t *testing.T) {
 			{Workflow: "release", State: "build", Tasks: events.Span{Of: 41, Median: 45, Slow: 45}},
 			{Workflow: "release", State: "moment"}},
 		Hidden: 3, Pending: 1}
-	f.gives(events.VerbMeasures, m)
-	got := penstock(t, "dora", "--since", "2w", "--zone", "Europe/Stockholm", "-e", "production")
+	f.stubResults(events.VerbMeasures, m)
+	got := runCLI(t, "dora", "--since", "2w", "--zone", "Europe/Stockholm", "-e", "production")
 	want := `2025-12-02 to 2026-03-02
 
 SERVICE  ENVIRONMENT  DEPLOYMENTS       COMMIT TO LIVE  FAILED         RECOVERY       REWORK
@@ -53,19 +53,19 @@ release   build    –            –           –      45s
 			t.Errorf("nothing says %q:\n%s", text, got.stderr)
 		}
 	}
-	if q := asked[events.ReadMeasures](f, events.VerbMeasures); q.Environment != "production" || q.Zone != m.Zone || !q.From.Equal(time.Date(2026, 2, 16, 0, 0, 0, 0, time.UTC)) {
+	if q := lastRequest[events.ReadMeasures](f, events.VerbMeasures); q.Environment != "production" || q.Zone != m.Zone || !q.From.Equal(time.Date(2026, 2, 16, 0, 0, 0, 0, time.UTC)) {
 		t.Errorf("asked %+v", q)
 	}
 
 	m.Total.Weeks = []events.Measure{{Week: "2026-W09", Begins: &monday, Deployments: 12, Failed: 3, FailRate: 0.25}}
-	f.gives(events.VerbMeasures, m)
-	if got := penstock(t, "dora", "--by", "week"); !strings.Contains(got.out, "2026-W09  2026-02-23  12 ") || strings.Contains(got.out, "unused") {
+	f.stubResults(events.VerbMeasures, m)
+	if got := runCLI(t, "dora", "--by", "week"); !strings.Contains(got.out, "2026-W09  2026-02-23  12 ") || strings.Contains(got.out, "unused") {
 		t.Errorf("by week:\n%s", got.out)
 	}
-	if got := penstock(t, "dora", "-o", "csv"); got.code != 0 || !strings.Contains(got.out, "total,,,,2026-W09,2026-02-22T23:00:00Z,12,") {
+	if got := runCLI(t, "dora", "-o", "csv"); got.code != 0 || !strings.Contains(got.out, "total,,,,2026-W09,2026-02-22T23:00:00Z,12,") {
 		t.Errorf("exit %d:\n%s", got.code, got.out)
 	}
-	if got := penstock(t, "dora", "--since", "soon"); got.code != exitUsage || !strings.Contains(got.stderr, "90d") {
+	if got := runCLI(t, "dora", "--since", "soon"); got.code != exitUsage || !strings.Contains(got.stderr, "90d") {
 		t.Errorf("exit %d:\n%s", got.code, got.stderr)
 	}
 }

@@ -25,36 +25,37 @@ the ones that it promotes from.`,
 		Example: `  penstock environments
   penstock environments -o json | jq '.environments[] | {name, url}'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return report(cmd.Context(), a, events.VerbEnvironments, nil, a.printEnvironments)
+			return fetchAndPrint(cmd.Context(), a, events.VerbEnvironments, nil, a.printEnvironments)
 		},
 	}
-	cmd.AddCommand(a.compareCommand(), a.restartCommand(), a.stopCommand(), a.removeCommand(), a.freeCommand(), a.holdCommand(), a.unholdCommand())
+	cmd.AddCommand(a.compareCommand(), a.restartCommand(), a.stopCommand(), a.removeCommand(), a.unlockCommand(), a.holdCommand(), a.unholdCommand())
 	return cmd
 }
 
 func (a *app) printEnvironments(list events.Environments) {
 	if len(list.Environments) == 0 {
-		a.note("no environments are defined")
+		a.printNote("no environments are defined")
 		return
 	}
-	t := table{head: []string{"ENVIRONMENT", "DEPLOYED", "COMMIT", "BY RUN", "AGE", "RUNNING", "URL", "LOCK", "WAITING", "CLOSED", "BEHIND"}}
+	t := table{header: []string{"ENVIRONMENT", "DEPLOYED", "COMMIT", "BY RUN", "AGE", "RUNNING", "URL", "LOCK", "WAITING", "CLOSED", "BEHIND"}}
 	for _, e := range list.Environments {
 		age := ""
 		if e.At != nil {
-			age = short(a.now().Sub(*e.At))
+			age = formatDuration(a.now().Sub(*e.At))
 		}
-		running := runningText(e)
+		running := formatInstanceHealth(e)
 		if e.RestartDue {
-			running = join(running, "(restart due)")
+			running = joinWords(running, "(restart due)")
 		}
-		t.add(e.Name, cmp.Or(render.Digests(e.Live), digest(e.Artifact)), commit(e.Commit), e.Run, age, running, e.URL, e.Holder, strings.Join(e.Queue, ","),
-			closedText(e), strings.Join(render.Differences(e.Behind), "; "))
+		t.addRow(e.Name, cmp.Or(render.Digests(e.Live), shortDigest(e.Artifact)), shortCommit(e.Commit), e.Run, age, running, e.URL, e.Holder, strings.Join(e.Queue, ","),
+			formatClosedReason(e), strings.Join(render.Differences(e.Behind), "; "))
 	}
 	t.print(a.stdout, "")
 }
 
-// runningText says how many instances are healthy, and what is not as it was deployed.
-func runningText(e events.EnvironmentView) string {
+// formatInstanceHealth returns the number of healthy instances, or the drift from
+// the last deployment.
+func formatInstanceHealth(e events.EnvironmentView) string {
 	switch {
 	case e.Instances > 0 && e.Restarts > 1:
 		return fmt.Sprintf("%d/%d, restarts again and again (%d times)", e.Healthy, e.Instances, e.Restarts)
@@ -66,19 +67,20 @@ func runningText(e events.EnvironmentView) string {
 	return fmt.Sprintf("%d/%d", e.Healthy, e.Instances)
 }
 
-// closedText says why an environment lets nothing in, and until when.
-func closedText(e events.EnvironmentView) string {
+// formatClosedReason returns why an environment is closed to deployments, and until
+// when.
+func formatClosedReason(e events.EnvironmentView) string {
 	if e.Undefined {
 		return "its definition is gone"
 	}
 	if e.Closed == "" || e.Until == nil {
 		return e.Closed
 	}
-	return e.Closed + ", until " + stamp(*e.Until)
+	return e.Closed + ", until " + formatTime(*e.Until)
 }
 
 func (a *app) stopCommand() *cobra.Command {
-	return a.takeAwayCommand(events.StopEnvironment{}, &cobra.Command{
+	return a.stopOrRemoveCommand(events.StopEnvironment{}, &cobra.Command{
 		Use:   "stop ENVIRONMENT",
 		Short: "Stop the application in an environment",
 		Long: `Stops the application in an environment. penstock environments restart starts it
@@ -90,7 +92,7 @@ run.retry.`,
 }
 
 func (a *app) removeCommand() *cobra.Command {
-	return a.takeAwayCommand(events.StopEnvironment{Remove: true}, &cobra.Command{
+	return a.stopOrRemoveCommand(events.StopEnvironment{Remove: true}, &cobra.Command{
 		Use:   "remove ENVIRONMENT",
 		Short: "Stop the application in an environment and remove its files",
 		Long: `Stops the application in an environment and removes its files, including
@@ -100,21 +102,22 @@ otherwise the application keeps running.`,
 	})
 }
 
-// takeAwayCommand completes a command that leaves nothing running in an environment.
-func (a *app) takeAwayCommand(req events.StopEnvironment, cmd *cobra.Command) *cobra.Command {
+// stopOrRemoveCommand adds the flags and handler shared by environments stop and
+// environments remove.
+func (a *app) stopOrRemoveCommand(req events.StopEnvironment, cmd *cobra.Command) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, arg []string) error {
-		req.ID, req.Environment = commandID(), arg[0]
-		return report(cmd.Context(), a, events.VerbEnvStop, req, func(run events.RunView) {
+		req.ID, req.Environment = newCommandID(), arg[0]
+		return fetchAndPrint(cmd.Context(), a, events.VerbEnvStop, req, func(run events.RunView) {
 			fmt.Fprintf(a.stdout, "run %s does it: %s\n", oneLine(run.ID), oneLine(run.Title))
-			a.note("hint: penstock watch %s shows the progress", run.ID)
+			a.printNote("hint: penstock watch %s shows the progress", run.ID)
 		})
 	}
-	return reasoned(cmd, &req.Reason)
+	return withReasonFlag(cmd, &req.Reason)
 }
 
-func (a *app) freeCommand() *cobra.Command {
+func (a *app) unlockCommand() *cobra.Command {
 	f := events.FreeEnvironment{}
-	return reasoned(&cobra.Command{
+	return withReasonFlag(&cobra.Command{
 		Use:   "free ENVIRONMENT",
 		Short: "Free the lock after a deployment with unknown result",
 		Long: `Frees the lock of an environment after a run ended without knowing what is
@@ -122,8 +125,8 @@ deployed there, so that the next run can deploy. Check the environment first:
 this command repairs nothing. The decision is recorded.`,
 		Example: `  penstock environments free production --reason "checked by hand, the old release runs"`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			f.ID, f.Environment = commandID(), arg[0]
-			return a.toEnvironment(cmd.Context(), events.VerbEnvFree, f.Environment, "is free", f)
+			f.ID, f.Environment = newCommandID(), arg[0]
+			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvFree, f.Environment, "is free", f)
 		},
 	}, &f.Reason)
 }
@@ -142,12 +145,12 @@ reason.`,
   penstock environments hold production --until 2h --reason "database maintenance"`,
 		RunE: func(cmd *cobra.Command, arg []string) (err error) {
 			if until != "" {
-				if h.Until, err = a.later(until); err != nil {
+				if h.Until, err = a.parseFutureTime(until); err != nil {
 					return err
 				}
 			}
-			h.ID, h.Environment = commandID(), arg[0]
-			return a.toEnvironment(cmd.Context(), events.VerbEnvHold, h.Environment, "is held", h)
+			h.ID, h.Environment = newCommandID(), arg[0]
+			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvHold, h.Environment, "is held", h)
 		},
 	}
 	cmd.Flags().StringVar(&until, "until", "", "end the hold at this `TIME`: 2026-11-23T18:00:00Z, or 2h for 2 hours from now")
@@ -164,19 +167,20 @@ func (a *app) unholdCommand() *cobra.Command {
 continue if windows and rules allow it.`,
 		Example: `  penstock environments unhold production --reason "the incident is over"`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			h.ID, h.Environment = commandID(), arg[0]
-			return a.toEnvironment(cmd.Context(), events.VerbEnvUnhold, h.Environment, "is not held any more", h)
+			h.ID, h.Environment = newCommandID(), arg[0]
+			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvUnhold, h.Environment, "is not held any more", h)
 		},
 	}
 	cmd.Flags().StringVar(&h.Hold, "hold", "", "`ID` of a single hold, from penstock environments -o json")
-	return reasoned(cmd, &h.Reason)
+	return withReasonFlag(cmd, &h.Reason)
 }
 
-// toEnvironment gives a command to an environment, once, and says what became of it.
-func (a *app) toEnvironment(ctx context.Context, verb, name, done string, request any) error {
-	answer, err := a.ask(ctx, verb, request, nil)
+// sendEnvironmentCommand sends a command to an environment and prints a
+// confirmation.
+func (a *app) sendEnvironmentCommand(ctx context.Context, verb, name, done string, request any) error {
+	answer, err := a.sendRequest(ctx, verb, request, nil)
 	if err != nil {
 		return err
 	}
-	return a.showDone("environment", name, answer, name+" "+done)
+	return a.printConfirmation("environment", name, answer, name+" "+done)
 }

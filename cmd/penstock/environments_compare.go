@@ -19,16 +19,16 @@ is unknown if the histories have diverged or a build reported no commit.
 penstock diff --environment compares their settings.`,
 		Example: `  penstock environments compare production staging
   penstock environments compare production staging -o json | jq '.artifacts[] | {relation, commits}'`,
-		ValidArgsFunction: a.complete(completeEnvironments, completeEnvironments),
+		ValidArgsFunction: a.completeArgs(completeEnvironments, completeEnvironments),
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			return report(cmd.Context(), a, events.VerbEnvCompare, events.CompareEnvironments{Environment: arg[0], With: arg[1]}, a.printComparison)
+			return fetchAndPrint(cmd.Context(), a, events.VerbEnvCompare, events.CompareEnvironments{Environment: arg[0], With: arg[1]}, a.printComparison)
 		},
 	}
 }
 
 func (a *app) printComparison(c events.EnvironmentComparison) {
 	if len(c.Artifacts) == 0 {
-		a.note("nothing is live in %s or %s", oneLine(c.Environment), oneLine(c.With))
+		a.printNote("nothing is live in %s or %s", oneLine(c.Environment), oneLine(c.With))
 		return
 	}
 	version := func(live *events.ArtifactView) string {
@@ -37,9 +37,9 @@ func (a *app) printComparison(c events.EnvironmentComparison) {
 		}
 		return render.Artifact(events.ArtifactView{Artifact: live.Artifact, Commit: live.Commit})
 	}
-	t := table{head: []string{"NAME", strings.ToUpper(oneLine(c.Environment)), strings.ToUpper(oneLine(c.With)), "RESULT"}}
+	t := table{header: []string{"NAME", strings.ToUpper(oneLine(c.Environment)), strings.ToUpper(oneLine(c.With)), "RESULT"}}
 	for _, artifact := range c.Artifacts {
-		t.add(cmp.Or(artifact.Name, "-"), version(artifact.Here), version(artifact.There), render.Relation(artifact, c.With))
+		t.addRow(cmp.Or(artifact.Name, "-"), version(artifact.Here), version(artifact.There), render.Relation(artifact, c.With))
 	}
 	t.print(a.stdout, "")
 }

@@ -78,17 +78,17 @@ func (a *app) evalScenario(f evalFlags, expression string) error {
 	case err != nil || info.IsDir():
 		return usagef("%s: --file needs a file with a scenario", f.file)
 	}
-	files, unread, err := a.definitionFiles([]string{filepath.Dir(f.file)})
+	files, unread, err := a.readDefinitionFiles([]string{filepath.Dir(f.file)})
 	if err != nil {
 		return err
 	}
 	set, problems := parse.Files(files)
 	problems = append(unread, problems...)
 	name := filepath.ToSlash(filepath.Clean(f.file))
-	s, err := chosen(set.Catalog(), name, f.scenario)
+	s, err := findScenario(set.Catalog(), name, f.scenario)
 	if err != nil {
 		if parse.Failed(problems) {
-			return a.printChecked(files, set, problems)
+			return a.printCheckResult(files, set, problems)
 		}
 		return err
 	}
@@ -111,8 +111,9 @@ func (a *app) evalScenario(f evalFlags, expression string) error {
 	return a.printEvaluation(out)
 }
 
-// chosen finds the one scenario of a file whose name has a part.
-func chosen(c *workflows.Catalog, file, part string) (*workflows.Scenario, error) {
+// findScenario returns the scenario in file that is named part, or else the only one
+// whose name contains part.
+func findScenario(c *workflows.Catalog, file, part string) (*workflows.Scenario, error) {
 	var list []*workflows.Scenario
 	var names []string
 	for _, s := range c.Scenarios {
@@ -134,16 +135,17 @@ func chosen(c *workflows.Catalog, file, part string) (*workflows.Scenario, error
 	return nil, usagef("%s has no scenario", file)
 }
 
-// printEvaluation shows a value, and below it the values of its parts.
+// printEvaluation prints the result of an evaluation and returns a failure if the
+// expression is invalid or has no value.
 func (a *app) printEvaluation(e events.Evaluation) error {
 	if len(e.Problems) > 0 {
-		return &failure{exit: exitUsage, code: "invalid", message: "invalid expression: " + clean(strings.Join(e.Problems, "\n"))}
+		return &failure{exitCode: exitUsage, code: "invalid", message: "invalid expression: " + stripControlChars(strings.Join(e.Problems, "\n"))}
 	}
-	if err := show(a, e, a.printValues); err != nil {
+	if err := printResult(a, e, a.printExpressionValues); err != nil {
 		return err
 	}
 	if e.Error != "" {
-		f := &failure{exit: exitFailed, code: "rule_error", message: "the expression has no value: " + clean(e.Error)}
+		f := &failure{exitCode: exitFailed, code: "rule_error", message: "the expression has no value: " + stripControlChars(e.Error)}
 		if name, ok := strings.CutPrefix(e.Error, "no such attribute(s): "); ok && (name == "env" || name == "artifact") {
 			return f.withHint("--environment ENVIRONMENT: %s is what the rules of an environment read", name)
 		}
@@ -152,14 +154,14 @@ func (a *app) printEvaluation(e events.Evaluation) error {
 	return nil
 }
 
-// printValues prints a value and those of its parts.
-func (a *app) printValues(e events.Evaluation) {
+// printExpressionValues prints the value of an expression and of its subexpressions.
+func (a *app) printExpressionValues(e events.Evaluation) {
 	if e.Error == "" {
-		fmt.Fprintln(a.stdout, whole(e.Value))
+		fmt.Fprintln(a.stdout, formatFullValue(e.Value))
 	}
-	t := table{head: []string{"PART", "VALUE"}}
+	t := table{header: []string{"PART", "VALUE"}}
 	for _, p := range e.Parts {
-		v := whole(p.Value)
+		v := formatFullValue(p.Value)
 		if p.Error != "" {
 			v = "error: " + p.Error
 		}

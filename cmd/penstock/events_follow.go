@@ -15,7 +15,7 @@ import (
 )
 
 func (a *app) eventsCommand() *cobra.Command {
-	c := group("events", "Publish and follow events", a.publishCommand(), a.followCommand())
+	c := newParentCommand("events", "Publish and follow events", a.publishCommand(), a.followCommand())
 	c.Aliases = []string{"event"}
 	return c
 }
@@ -55,11 +55,11 @@ start of that run.`,
 	f.Uint64Var(&o.After, "after", 0, "start after this `CURSOR`")
 	f.BoolVar(&all, "all", false, "start with the oldest stored event")
 	f.BoolVar(&cd, "cdevents", false, "print CDEvents, each as JSON, of those that have a meaning there")
-	_ = cmd.RegisterFlagCompletionFunc("type", cobra.FixedCompletions(shortTypes(), cobra.ShellCompDirectiveNoFileComp))
+	_ = cmd.RegisterFlagCompletionFunc("type", cobra.FixedCompletions(shortEventTypes(), cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }
 
-func shortTypes() []string {
+func shortEventTypes() []string {
 	var out []string
 	for _, t := range events.Types() {
 		out = append(out, events.ShortType(t))
@@ -67,13 +67,13 @@ func shortTypes() []string {
 	return out
 }
 
-// printCDEvents prints what an event is in CDEvents, if it is of the types.
+// printCDEvents prints the CDEvents equivalents of e that match types.
 func (a *app) printCDEvents(e *events.Event, site string, types []string) error {
 	for _, one := range cdevents.From(e, site) {
 		if !events.MatchTypes(types, one.Type) {
 			continue
 		}
-		if err := a.printLine(&one); err != nil {
+		if err := a.printJSONLine(&one); err != nil {
 			return err
 		}
 	}
@@ -84,30 +84,31 @@ func (a *app) followEvents(ctx context.Context, o bus.FollowOptions, all bool, p
 	if err := a.connect(ctx); err != nil {
 		return err
 	}
-	if o.Run != "" { // the whole id of an abbreviated one
+	if o.Run != "" { // resolve a run ID prefix
 		run, err := fetch[events.RunView](ctx, a, events.VerbGet, events.GetRun{Run: o.Run})
 		if err != nil {
 			return err
 		}
 		o.Run = run.ID
 	}
-	ctx, cancel := a.follow(ctx)
+	ctx, cancel := a.withFollowTimeout(ctx)
 	defer cancel()
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	go a.endLockedOut(ctx, end)
+	go a.cancelWhenLockedOut(ctx, end)
 	printed := map[string]bool{}
 	for all && o.After == 0 {
 		var err error
-		if o.After, err = a.printKept(ctx, o, printed, print); err == nil && o.After == 0 {
-			// Nothing is stored yet. To Follow, 0 means from now on, which would miss what comes just now.
-			_, err = a.ask(ctx, events.VerbEvents, events.ReadEvents{Limit: 1, Wait: 2000}, nil)
+		if o.After, err = a.printStoredEvents(ctx, o, printed, print); err == nil && o.After == 0 {
+			// No events are stored yet. Follow treats cursor 0 as "from now on" and could miss
+			// the first event, so wait for that event here.
+			_, err = a.sendRequest(ctx, events.VerbEvents, events.ReadEvents{Limit: 1, Wait: 2000}, nil)
 		}
 		if err != nil {
-			return a.followEnd(ctx, err)
+			return a.followError(ctx, err)
 		}
 	}
-	return a.followEnd(ctx, a.conn.Follow(ctx, o, func(_ context.Context, e *events.Event) error {
+	return a.followError(ctx, a.conn.Follow(ctx, o, func(_ context.Context, e *events.Event) error {
 		if printed[e.ID] {
 			return nil
 		}
@@ -115,16 +116,16 @@ func (a *app) followEvents(ctx context.Context, o bus.FollowOptions, all bool, p
 	}))
 }
 
-// endLockedOut ends what follows when the server does not accept the credential
-// any more: nothing would come for ever.
-func (a *app) endLockedOut(ctx context.Context, end context.CancelCauseFunc) {
-	every := time.NewTicker(time.Second)
-	defer every.Stop()
+// cancelWhenLockedOut cancels the context when the server stops accepting the
+// credential. Otherwise the command would wait for events forever.
+func (a *app) cancelWhenLockedOut(ctx context.Context, cancel context.CancelCauseFunc) {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
 	for {
 		select {
-		case <-every.C:
+		case <-ticker.C:
 			if err := a.conn.LockedOut(); err != nil {
-				end(asFailure(ctx, err))
+				cancel(asFailure(ctx, err))
 			}
 		case <-ctx.Done():
 			return
@@ -132,33 +133,33 @@ func (a *app) endLockedOut(ctx context.Context, end context.CancelCauseFunc) {
 	}
 }
 
-// followEnd gives the reason why a context of follow ended.
-func (a *app) followEnd(ctx context.Context, err error) error {
+// followError returns the failure that canceled ctx, if any, and err otherwise.
+func (a *app) followError(ctx context.Context, err error) error {
 	if f, ok := errors.AsType[*failure](context.Cause(ctx)); ok {
 		return f
 	}
 	return err
 }
 
-// printKept prints the events that are kept and gives the cursor to follow
-// from. Those of one run come from its record, and may come again behind that
-// cursor: printed has their ids.
-func (a *app) printKept(ctx context.Context, o bus.FollowOptions, printed map[string]bool, print func(*events.Event) error) (uint64, error) {
+// printStoredEvents prints the stored events and returns the cursor to follow from.
+// The events of a single run are read from its records and may appear again after
+// that cursor, so their IDs are added to printed.
+func (a *app) printStoredEvents(ctx context.Context, o bus.FollowOptions, printed map[string]bool, print func(*events.Event) error) (uint64, error) {
 	q := events.ReadEvents{Run: o.Run, Types: o.Types, Whole: o.Run != ""}
 	var now events.EventPage
 	if q.Whole {
-		if _, err := a.ask(ctx, events.VerbEvents, events.ReadEvents{End: true}, &now); err != nil {
+		if _, err := a.sendRequest(ctx, events.VerbEvents, events.ReadEvents{End: true}, &now); err != nil {
 			return 0, err
 		}
 	}
 	for {
 		var page events.EventPage
-		if _, err := a.ask(ctx, events.VerbEvents, q, &page); err != nil {
+		if _, err := a.sendRequest(ctx, events.VerbEvents, q, &page); err != nil {
 			return 0, err
 		}
 		for i := range page.Events {
 			e := &page.Events[i]
-			if !fits(o, e) || printed[e.ID] {
+			if !matchesFollowFilter(o, e) || printed[e.ID] {
 				continue
 			}
 			if err := print(e); err != nil {
@@ -175,9 +176,9 @@ func (a *app) printKept(ctx context.Context, o bus.FollowOptions, printed map[st
 	}
 }
 
-// fits reports whether an event is of the workflow and environment that are
-// asked for; type and run the engine has looked at.
-func fits(o bus.FollowOptions, e *events.Event) bool {
+// matchesFollowFilter reports whether e matches the workflow and environment
+// filters. The engine has already filtered by type and run.
+func matchesFollowFilter(o bus.FollowOptions, e *events.Event) bool {
 	if o.Workflow == "" && o.Environment == "" {
 		return true
 	}

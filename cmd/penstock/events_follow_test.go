@@ -12,20 +12,20 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestFollowingAllOfANewServerMissesNoFirstEvent(t *testing.T) {
-	f := newFake(t)
-	first := story(t, "succeeded")[:1]
-	var stored atomic.Bool // just after the first look
+func TestEventsFollow_AllIncludesFirstEvent(t *testing.T) {
+	f := newFakeEngine(t)
+	first := sampleRunEvents(t, "succeeded")[:1]
+	var stored atomic.Bool // the event is stored right after the first request
 	f.handle(events.VerbEvents, func(p json.RawMessage) events.Answer {
 		var q events.ReadEvents
 		_ = json.Unmarshal(p, &q)
 		switch {
 		case !stored.Swap(true):
-			return applied(t, events.EventPage{})
+			return appliedAnswer(t, events.EventPage{})
 		case q.End || q.After > 0:
-			return applied(t, events.EventPage{Next: 1})
+			return appliedAnswer(t, events.EventPage{Next: 1})
 		}
-		return applied(t, events.EventPage{Events: first, Next: 1})
+		return appliedAnswer(t, events.EventPage{Events: first, Next: 1})
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -35,12 +35,12 @@ overrides it. In this command --data is not the directory of a server: use
 			if len(arg) > 0 {
 				event, err = a.readEvent(cmd, arg[0])
 			} else {
-				err = a.makeEvent(&e, body, pairs)
+				err = a.buildEventFromFlags(&e, body, pairs)
 			}
 			if err != nil {
 				return err
 			}
-			return a.publish(cmd, event)
+			return a.publishEvent(cmd, event)
 		},
 	}
 	f := cmd.Flags()
@@ -53,7 +53,7 @@ overrides it. In this command --data is not the directory of a server: use
 	return cmd
 }
 
-// eventFlags make an event and do not go together with a file.
+// eventFlags are the flags that build an event. They cannot be combined with a file.
 var eventFlags = []string{"type", "source", "subject", "id", "data", "data-json"}
 
 func (a *app) readEvent(cmd *cobra.Command, name string) (*events.Event, error) {
@@ -80,12 +80,12 @@ func (a *app) readEvent(cmd *cobra.Command, name string) (*events.Event, error) 
 	return e, nil
 }
 
-func (a *app) makeEvent(e *events.Event, body string, pairs []string) error {
+func (a *app) buildEventFromFlags(e *events.Event, body string, pairs []string) error {
 	if e.Type == "" {
 		return usagef("penstock events publish needs FILE, or --type").
 			withHint("penstock events publish --type com.acme.change.merged --source git --data commit=…")
 	}
-	e.ID, e.Time = cmp.Or(e.ID, commandID()), a.now().UTC()
+	e.ID, e.Time = cmp.Or(e.ID, newCommandID()), a.now().UTC()
 	if name, ok := strings.CutPrefix(body, "@"); ok {
 		p, err := a.readFile(name)
 		if err != nil {
@@ -122,7 +122,7 @@ func (a *app) makeEvent(e *events.Event, body string, pairs []string) error {
 		object = map[string]any{}
 	}
 	for _, pair := range pairs {
-		if err := setField(object, pair); err != nil {
+		if err := setNestedField(object, pair); err != nil {
 			return err
 		}
 	}
@@ -131,8 +131,8 @@ func (a *app) makeEvent(e *events.Event, body string, pairs []string) error {
 	return err
 }
 
-// setField puts "a.b=text" into object.
-func setField(object map[string]any, pair string) error {
+// setNestedField sets a field of object from a pair such as "a.b=text".
+func setNestedField(object map[string]any, pair string) error {
 	path, text, ok := strings.Cut(pair, "=")
 	if !ok || path == "" {
 		return usagef("--data %q: want NAME=VALUE", pair).withHint("to name a server's data directory here: --credential DIR/%s", adminFile)
@@ -153,7 +153,7 @@ func setField(object map[string]any, pair string) error {
 	return nil
 }
 
-func (a *app) publish(cmd *cobra.Command, e *events.Event) error {
+func (a *app) publishEvent(cmd *cobra.Command, e *events.Event) error {
 	if err := a.connect(cmd.Context()); err != nil {
 		return err
 	}
@@ -161,17 +161,17 @@ func (a *app) publish(cmd *cobra.Command, e *events.Event) error {
 	if err := e.Validate(); err != nil {
 		return usagef("event: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
-	ctx, cancel := a.within(cmd.Context())
+	ctx, cancel := a.withRequestTimeout(cmd.Context())
 	defer cancel()
 	if err := a.conn.Publish(ctx, e); err != nil {
 		f := asFailure(cmd.Context(), err)
-		if errors.Is(err, errNoAnswer) && f.exit == exitTimeout {
+		if errors.Is(err, errRequestTimeout) && f.exitCode == exitTimeout {
 			return f.withHint("it may be stored; publishing it again with --id %s is harmless\n%s", e.ID, f.hint)
 		}
 		return f
 	}
-	return show(a, e, func(*events.Event) {
+	return printResult(a, e, func(*events.Event) {
 		fmt.Fprintln(a.stdout, e.ID)
-		a.note("hint: to see what it started, or why nothing: penstock events follow --type 'event.*' --all")
+		a.printNote("hint: to see what it started, or why nothing: penstock events follow --type 'event.*' --all")
 	})
 }

@@ -15,32 +15,33 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// Exit codes. They are a contract with scripts: docs/cli.md lists them.
+// Exit codes. Scripts depend on them; docs/cli.md lists them.
 const (
 	exitOK        = 0
-	exitFailed    = 1   // the command did not do what it was asked to
-	exitUsage     = 2   // wrong usage, or definitions or input that are not valid
+	exitFailed    = 1   // the command failed
+	exitUsage     = 2   // incorrect usage, or invalid definitions or input
 	exitNotFound  = 3   // no such run, workflow or state
-	exitDenied    = 4   // not allowed, or no valid credential
-	exitTimeout   = 5   // no answer in time, or --timeout passed
-	exitWaiting   = 6   // with --exit-status: the run waits for people
-	exitRunFailed = 7   // the run ended otherwise than succeeded
+	exitDenied    = 4   // permission denied, or no valid credential
+	exitTimeout   = 5   // no response in time, or --timeout expired
+	exitWaiting   = 6   // with --exit-status: the run is waiting for user action
+	exitRunFailed = 7   // the run ended without succeeding
 	exitInterrupt = 130 // SIGINT
 	exitTerminate = 143 // SIGTERM
 )
 
-// failure is an error with what a script and a person need to know of it.
+// failure is a command error with an exit code, a machine-readable code and an
+// optional hint.
 type failure struct {
-	exit    int
-	code    string // as in events.Answer, or "usage", "timeout", "waiting", "run_failed", "interrupted"
-	message string
-	hint    string // what the reader can do; may have several lines
+	exitCode int
+	code     string // as in events.Answer, or "usage", "timeout", "waiting", "run_failed", "interrupted"
+	message  string
+	hint     string // suggested next steps; may have several lines
 }
 
 func (f *failure) Error() string { return f.message }
 
 func usagef(format string, args ...any) *failure {
-	return &failure{exit: exitUsage, code: "usage", message: fmt.Sprintf(format, args...)}
+	return &failure{exitCode: exitUsage, code: "usage", message: fmt.Sprintf(format, args...)}
 }
 
 func (f *failure) withHint(format string, args ...any) *failure {
@@ -48,26 +49,27 @@ func (f *failure) withHint(format string, args ...any) *failure {
 	return f
 }
 
-// refused gives the failure that a refusal of the engine stands for.
-func refused(r *bus.Refusal) *failure {
-	// What others wrote may be in it: no line of theirs looks like a hint of ours.
-	message := strings.ReplaceAll(clean(r.Error()), "\n", "\n  ")
-	f := &failure{exit: exitFailed, code: cmp.Or(r.Code, r.Status), message: message}
+// failureFromRefusal converts an error response from the engine to a failure.
+func failureFromRefusal(r *bus.Refusal) *failure {
+	// The message may contain untrusted text. Indent its lines so that none can pass for
+	// a hint.
+	message := strings.ReplaceAll(stripControlChars(r.Error()), "\n", "\n  ")
+	f := &failure{exitCode: exitFailed, code: cmp.Or(r.Code, r.Status), message: message}
 	if r.Record > 0 {
 		f.message += fmt.Sprintf(" (record %d)", r.Record)
 	}
 	switch r.Code {
 	case events.CodeInvalid:
-		f.exit = exitUsage
+		f.exitCode = exitUsage
 	case events.CodeNotFound:
-		f.exit = exitNotFound
+		f.exitCode = exitNotFound
 		for thing, list := range map[string]string{"run": "runs", "environment": "environments"} {
 			if strings.HasPrefix(message, "there is no "+thing+" \"") {
 				f.hint = "penstock " + list + " lists those that there are"
 			}
 		}
 	case events.CodeDenied:
-		f.exit = exitDenied
+		f.exitCode = exitDenied
 	case events.CodeFull:
 		f.hint = "nothing was stored; free space on the server's disk and try again"
 	case events.CodeStopped:
@@ -79,11 +81,11 @@ func refused(r *bus.Refusal) *failure {
 	return f
 }
 
-// asFailure gives every error as a failure. ctx is the command's, whose cause
-// tells a signal from everything else.
+// asFailure converts any error to a failure. ctx is the command's context; its cause
+// identifies an interruption by a signal.
 func asFailure(ctx context.Context, err error) *failure {
 	if sig, ok := errors.AsType[signalError](context.Cause(ctx)); ok {
-		f := &failure{exit: exitOf(sig.Signal), code: "interrupted", message: "interrupted"}
+		f := &failure{exitCode: exitCodeForSignal(sig.Signal), code: "interrupted", message: "interrupted"}
 		if g, ok := errors.AsType[*failure](err); ok {
 			f.hint = g.hint
 		}
@@ -93,56 +95,56 @@ func asFailure(ctx context.Context, err error) *failure {
 		return f
 	}
 	if r, ok := errors.AsType[*bus.Refusal](err); ok {
-		return refused(r)
+		return failureFromRefusal(r)
 	}
-	f := &failure{exit: exitFailed, code: "failed", message: clean(err.Error())}
+	f := &failure{exitCode: exitFailed, code: "failed", message: stripControlChars(err.Error())}
 	if bus.NotAccepted(err) {
-		f.exit, f.code = exitDenied, events.CodeDenied
+		f.exitCode, f.code = exitDenied, events.CodeDenied
 		return f
 	}
-	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errNoAnswer) {
-		f.exit, f.code = exitTimeout, "timeout"
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errRequestTimeout) {
+		f.exitCode, f.code = exitTimeout, "timeout"
 		f.hint = "use a longer --timeout"
 	}
 	return f
 }
 
-// print writes f to stderr, for a person or as JSON, and returns its exit code.
-func (a *app) print(f *failure) int {
-	if f.message == "" { // the exit code says it all
-		return f.exit
+// printFailure writes f to stderr, as text or JSON, and returns its exit code.
+func (a *app) printFailure(f *failure) int {
+	if f.message == "" { // exit code only
+		return f.exitCode
 	}
 	if a.output == "json" {
-		body := map[string]any{"code": f.code, "message": f.message, "exit": f.exit}
+		body := map[string]any{"code": f.code, "message": f.message, "exit": f.exitCode}
 		if f.hint != "" {
 			body["hint"] = f.hint
 		}
 		p, _ := json.Marshal(map[string]any{"error": body}) // strings and a number always encode
 		fmt.Fprintln(a.stderr, string(p))
-		return f.exit
+		return f.exitCode
 	}
 	fmt.Fprintf(a.stderr, "penstock: %s\n", f.message)
 	for line := range strings.Lines(f.hint) {
 		fmt.Fprintf(a.stderr, "hint: %s\n", strings.TrimRight(line, "\n"))
 	}
-	return f.exit
+	return f.exitCode
 }
 
-// signalError is the cause of a context that a signal ended.
+// signalError is the cause of a context that was canceled by a signal.
 type signalError struct{ os.Signal }
 
 func (s signalError) Error() string { return "got signal " + s.String() }
 
-// exitOf is the exit code of a command that a signal ended.
-func exitOf(s os.Signal) int {
+// exitCodeForSignal returns the exit code of a command that s interrupted.
+func exitCodeForSignal(s os.Signal) int {
 	if s == syscall.SIGTERM {
 		return exitTerminate
 	}
 	return exitInterrupt
 }
 
-// withSignals gives a context that ends at the first SIGINT or SIGTERM, with a
-// signalError as its cause. The second one ends the process as usual.
+// withSignals returns a context that the first SIGINT or SIGTERM cancels, with a
+// signalError as its cause. A second signal terminates the process as usual.
 func withSignals(parent context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	ch := make(chan os.Signal, 1)
@@ -158,12 +160,12 @@ func withSignals(parent context.Context) (context.Context, func()) {
 	return ctx, func() { signal.Stop(ch); cancel(nil) }
 }
 
-// exitAtSignal lets a signal end the process at once, as long as a command only
-// computes: there is nothing to tidy up. It returns how to end that.
-func exitAtSignal(ctx context.Context) (stop func() bool) {
+// exitOnSignal makes a signal exit the process immediately, for commands that only
+// compute and have nothing to clean up. Calling stop undoes this.
+func exitOnSignal(ctx context.Context) (stop func() bool) {
 	return context.AfterFunc(ctx, func() {
 		if s, ok := errors.AsType[signalError](context.Cause(ctx)); ok {
-			os.Exit(exitOf(s.Signal))
+			os.Exit(exitCodeForSignal(s.Signal))
 		}
 	})
 }

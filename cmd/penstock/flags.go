@@ -23,7 +23,7 @@ need not ask for them any more.`,
 		Example: `  penstock flags
   penstock flags -o json | jq -r '.flags[] | select(.debt) | .name'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return report(cmd.Context(), a, events.VerbFlags, nil, a.printFlags)
+			return fetchAndPrint(cmd.Context(), a, events.VerbFlags, nil, a.printFlags)
 		},
 	}
 	cmd.AddCommand(a.flagSwitchCommand(false), a.flagSwitchCommand(true), a.flagEvalCommand())
@@ -32,36 +32,36 @@ need not ask for them any more.`,
 
 func (a *app) printFlags(list events.Flags) {
 	if len(list.Flags) == 0 {
-		a.note("no flags are defined")
+		a.printNote("no flags are defined")
 		return
 	}
-	t := table{head: []string{"FLAG", "ENVIRONMENT", "SHARE", "SINCE", "BY RUN", "NOTE"}}
+	t := table{header: []string{"FLAG", "ENVIRONMENT", "SHARE", "SINCE", "BY RUN", "NOTE"}}
 	for _, f := range list.Flags {
 		for _, p := range f.Environments {
 			share := fmt.Sprintf("%d %%", p.Share)
 			if p.Off != nil {
 				share = "off (" + share + ")"
 			}
-			t.add(f.Name, p.Environment, share, a.moment(p.Since, "ago"), p.Run, flagNote(f.Name, p))
+			t.addRow(f.Name, p.Environment, share, a.formatRelativeTime(p.Since, "ago"), p.Run, formatFlagNote(f.Name, p))
 		}
 	}
 	t.print(a.stdout, "")
 	for _, f := range list.Flags {
 		if f.Debt != "" {
-			a.note("%s: %s", oneLine(f.Name), oneLine(f.Debt))
+			a.printNote("%s: %s", oneLine(f.Name), oneLine(f.Debt))
 		}
 	}
 }
 
-// flagNote says who has switched off a flag, or what changes it now.
-func flagNote(flag string, p events.FlagPlaceView) string {
+// formatFlagNote returns who turned a flag off, or which run is changing it.
+func formatFlagNote(flag string, p events.FlagPlaceView) string {
 	switch {
 	case p.Unfinished && p.Off == nil:
 		return "run " + p.Holder + " ended in the middle; penstock environments free " + workflows.FlagPlace(flag, p.Environment)
 	case p.Off != nil && p.Holder != "" && !p.Unfinished:
-		return join("off since", stamp(p.Off.At), "by", p.Off.By, quoted(p.Off.Reason)) + "; run " + p.Holder + " waits"
+		return joinWords("off since", formatTime(p.Off.At), "by", p.Off.By, quoteIfSet(p.Off.Reason)) + "; run " + p.Holder + " waits"
 	case p.Off != nil:
-		return join("off since", stamp(p.Off.At), "by", p.Off.By, quoted(p.Off.Reason))
+		return joinWords("off since", formatTime(p.Off.At), "by", p.Off.By, quoteIfSet(p.Off.Reason))
 	case p.Holder != "":
 		return "run " + p.Holder + " releases it"
 	}
@@ -87,40 +87,41 @@ the flag its first share, and waits.`
 		cmd.Example = `  penstock flags on new-checkout --environment production --reason "the fix is deployed"`
 	}
 	cmd.RunE = func(cmd *cobra.Command, arg []string) error {
-		f.ID, f.Flag = commandID(), arg[0]
-		if err := a.toEnvironment(cmd.Context(), verb, f.Flag+" in "+f.Environment, "is switched "+word, f); err != nil || a.output == "json" {
+		f.ID, f.Flag = newCommandID(), arg[0]
+		if err := a.sendEnvironmentCommand(cmd.Context(), verb, f.Flag+" in "+f.Environment, "is switched "+word, f); err != nil || a.output == "json" {
 			return err
 		}
-		a.noteSwitched(cmd.Context(), f, on)
+		a.printFlagSwitchEffect(cmd.Context(), f, on)
 		return nil
 	}
-	a.inEnvironment(cmd, &f.Environment)
+	a.requireEnvironmentFlag(cmd, &f.Environment)
 	cmd.Flags().StringVarP(&f.Reason, "reason", "m", "", "`TEXT` for the record, and for those who want to release the flag")
 	return cmd
 }
 
-// noteSwitched says what became of users by a switch, or what will when it is on again.
-func (a *app) noteSwitched(ctx context.Context, f events.SwitchFlag, on bool) {
-	list, _ := fetch[events.Flags](ctx, a, events.VerbFlags, nil) // it is switched all the same
+// printFlagSwitchEffect prints how turning a flag on or off affects users and any
+// release in progress.
+func (a *app) printFlagSwitchEffect(ctx context.Context, f events.SwitchFlag, on bool) {
+	list, _ := fetch[events.Flags](ctx, a, events.VerbFlags, nil) // best effort: the switch has already succeeded
 	for _, flag := range list.Flags {
 		for _, p := range flag.Environments {
 			switch {
 			case flag.Name != f.Flag || p.Environment != f.Environment:
 			case on && p.Holder != "" && !p.Unfinished:
-				a.note("%d %% of the users get it, and run %s goes on with its release", p.Share, p.Holder)
+				a.printNote("%d %% of the users get it, and run %s goes on with its release", p.Share, p.Holder)
 			case on:
-				a.note("%d %% of the users get it", p.Share)
+				a.printNote("%d %% of the users get it", p.Share)
 			case p.Holder != "" && !p.Unfinished:
-				a.note("run %s, which releases it, waits until it is on again; penstock cancel gives the release up", p.Holder)
+				a.printNote("run %s, which releases it, waits until it is on again; penstock cancel gives the release up", p.Holder)
 			case p.Share > 0:
-				a.note("penstock flags on gives it back to %d %% of the users at once; to begin with fewer, start its release first", p.Share)
+				a.printNote("penstock flags on gives it back to %d %% of the users at once; to begin with fewer, start its release first", p.Share)
 			}
 		}
 	}
 }
 
-// inEnvironment gives a command the environment that it is about, which it needs.
-func (a *app) inEnvironment(cmd *cobra.Command, environment *string) {
+// requireEnvironmentFlag adds a required --environment flag to cmd.
+func (a *app) requireEnvironmentFlag(cmd *cobra.Command, environment *string) {
 	cmd.Flags().StringVarP(environment, "environment", "e", "", "the `ENVIRONMENT`")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, arg []string) error {
@@ -133,7 +134,7 @@ func (a *app) inEnvironment(cmd *cobra.Command, environment *string) {
 
 func (a *app) flagEvalCommand() *cobra.Command {
 	q := events.EvalFlag{Context: map[string]any{}}
-	var about []string
+	var contextPairs []string
 	cmd := &cobra.Command{
 		Use:   "eval FLAG --environment ENVIRONMENT",
 		Short: "Show what a user gets of a flag, and why",
@@ -141,31 +142,31 @@ func (a *app) flagEvalCommand() *cobra.Command {
 of the user; targetingKey is by what it tells users apart. Values that are JSON keep
 their type.`,
 		Example:           `  penstock flags eval new-checkout --environment production --context targetingKey=user-42 --context plan=beta`,
-		ValidArgsFunction: a.complete(completeFlags),
+		ValidArgsFunction: a.completeArgs(completeFlags),
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			q.Flag = arg[0]
-			for _, pair := range about {
+			for _, pair := range contextPairs {
 				name, text, ok := strings.Cut(pair, "=")
 				if !ok || name == "" {
 					return usagef("--context %q is not NAME=VALUE", pair)
 				}
 				var value any = text
 				if name != "targetingKey" && json.Valid([]byte(text)) {
-					_ = json.Unmarshal([]byte(text), &value) // it is valid
+					_ = json.Unmarshal([]byte(text), &value) // validated above
 				}
 				q.Context[name] = value
 			}
-			return report(cmd.Context(), a, events.VerbFlagEval, q, func(e events.FlagEvaluation) {
+			return fetchAndPrint(cmd.Context(), a, events.VerbFlagEval, q, func(e events.FlagEvaluation) {
 				gets := "the default in the program's code"
 				if e.Error == "" {
-					gets = join(e.Variant, "("+whole(e.Value)+")")
+					gets = joinWords(e.Variant, "("+formatFullValue(e.Value)+")")
 				}
 				fmt.Fprintf(a.stdout, "%s: %s\n", oneLine(gets), oneLine(e.Why))
 			})
 		},
 	}
-	a.inEnvironment(cmd, &q.Environment)
-	cmd.Flags().StringArrayVarP(&about, "context", "c", nil, "something about the user as `NAME=VALUE`; repeatable")
+	a.requireEnvironmentFlag(cmd, &q.Environment)
+	cmd.Flags().StringArrayVarP(&contextPairs, "context", "c", nil, "something about the user as `NAME=VALUE`; repeatable")
 	return cmd
 }
 

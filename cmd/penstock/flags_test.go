@@ -9,34 +9,34 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestFlagsAreListedWithWhatIsOffAndOld(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbFlags, events.Flags{Flags: []events.FlagView{
+func TestFlags_ListSwitchAndEval(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbFlags, events.Flags{Flags: []events.FlagView{
 		{Name: "banner", Debt: "everybody has got on everywhere since 2026-01-05", Environments: []events.FlagPlaceView{{Environment: "production", Share: 100, Run: "k3f9", Since: ptr(now.Add(-56 * 24 * time.Hour))}}},
 		{Name: "new-checkout", Environments: []events.FlagPlaceView{
 			{Environment: "production", Share: 25, Holder: "p2d4", Off: &events.FlagOff{By: "ana", Reason: "payments fail", At: now.Add(-time.Hour)}}, {Environment: "staging", Share: 50, Holder: "p2d4"},
 			{Environment: "test", Share: 10, Holder: "z0a1", Unfinished: true}}}}})
-	golden(t, "flags", []string{"flags"}, penstock(t, "flags"))
+	checkGolden(t, "flags", []string{"flags"}, runCLI(t, "flags"))
 
-	f.gives(events.VerbFlagOff, nil)
-	got := penstock(t, "flags", "off", "new-checkout", "--environment", "production", "--reason", "payments fail")
-	ask := asked[events.SwitchFlag](f, events.VerbFlagOff)
+	f.stubResults(events.VerbFlagOff, nil)
+	got := runCLI(t, "flags", "off", "new-checkout", "--environment", "production", "--reason", "payments fail")
+	ask := lastRequest[events.SwitchFlag](f, events.VerbFlagOff)
 	if ask.ID == "" || ask.Flag != "new-checkout" || ask.Environment != "production" || ask.Reason != "payments fail" || got.out != "new-checkout in production is switched off (record 14)\n" {
 		t.Errorf("asked %+v, says %+v", ask, got)
 	}
 	if want := "run p2d4, which releases it, waits until it is on again; penstock cancel gives the release up\n"; got.stderr != want {
 		t.Errorf("says %q, want %q", got.stderr, want)
 	}
-	f.gives(events.VerbFlagOn, nil)
-	if got := penstock(t, "flags", "on", "banner", "--environment", "production"); got.stderr != "100 % of the users get it\n" {
+	f.stubResults(events.VerbFlagOn, nil)
+	if got := runCLI(t, "flags", "on", "banner", "--environment", "production"); got.stderr != "100 % of the users get it\n" {
 		t.Errorf("says %q", got.stderr)
 	}
-	f.gives(events.VerbFlagEval, events.FlagEvaluation{Variant: "on", Value: true, Why: "a rule holds"})
-	got = penstock(t, "flags", "eval", "new-checkout", "-e", "production", "-c", "targetingKey=42", "-c", "age=42", "-c", "plan=beta")
-	if d := cmp.Diff(map[string]any{"targetingKey": "42", "age": 42.0, "plan": "beta"}, asked[events.EvalFlag](f, events.VerbFlagEval).Context); d != "" || got.out != "on (true): a rule holds\n" {
+	f.stubResults(events.VerbFlagEval, events.FlagEvaluation{Variant: "on", Value: true, Why: "a rule holds"})
+	got = runCLI(t, "flags", "eval", "new-checkout", "-e", "production", "-c", "targetingKey=42", "-c", "age=42", "-c", "plan=beta")
+	if d := cmp.Diff(map[string]any{"targetingKey": "42", "age": 42.0, "plan": "beta"}, lastRequest[events.EvalFlag](f, events.VerbFlagEval).Context); d != "" || got.out != "on (true): a rule holds\n" {
 		t.Errorf("says %+v\n%s", got, d)
 	}
-	if got := penstock(t, "flags", "off", "new-checkout"); got.code != exitUsage {
+	if got := runCLI(t, "flags", "off", "new-checkout"); got.code != exitUsage {
 		t.Errorf("without an environment: %+v", got)
 	}
 }

@@ -23,12 +23,12 @@ works for every command with a RUN argument.`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			run, err := fetch[events.RunView](cmd.Context(), a, events.VerbGet, events.GetRun{Run: arg[0]})
 			if err == nil {
-				err = show(a, run, a.printRun)
+				err = printResult(a, run, a.printRun)
 			}
 			if err != nil || !exitStatus {
 				return err
 			}
-			return runStatus(run, true)
+			return runExitStatus(run, true)
 		},
 	}
 	cmd.Flags().BoolVar(&exitStatus, "exit-status", false, "exit with 6 when the run waits for people, 7 if it did not succeed")
@@ -39,15 +39,15 @@ func (a *app) printRun(r events.RunView) {
 	w := a.stdout
 	ended := ""
 	if r.EndedAt != nil {
-		ended = stamp(*r.EndedAt) + ", after " + short(r.EndedAt.Sub(r.StartedAt))
+		ended = formatTime(*r.EndedAt) + ", after " + formatDuration(r.EndedAt.Sub(r.StartedAt))
 	}
 	reason := r.Reason
 	if r.Outcome == events.Superseded {
 		reason = r.Short
 	}
-	fields(w, "", "Run", r.ID, "Title", r.Title, "Workflow", join(r.Workflow, list("", nonEmpty(digest(r.Definition)))),
-		"From", origin(r.Origin), "Status", status(r), "Reason", reason, "State", r.State, "Parent", r.Parent, "Children", strings.Join(r.Children, ", "), "Requested", r.RequestedBy, "Authors", strings.Join(r.Authors, ", "),
-		"Cause", strings.Trim(causeText(r.Cause), "()"), "Started", stamp(r.StartedAt)+" ("+short(a.now().Sub(r.StartedAt))+" ago)",
+	printFields(w, "", "Run", r.ID, "Title", r.Title, "Workflow", joinWords(r.Workflow, parenthesizeList("", sliceIfSet(shortDigest(r.Definition)))),
+		"From", formatOrigin(r.Origin), "Status", displayStatus(r), "Reason", reason, "State", r.State, "Parent", r.Parent, "Children", strings.Join(r.Children, ", "), "Requested", r.RequestedBy, "Authors", strings.Join(r.Authors, ", "),
+		"Cause", strings.Trim(formatCause(r.Cause), "()"), "Started", formatTime(r.StartedAt)+" ("+formatDuration(a.now().Sub(r.StartedAt))+" ago)",
 		"Ended", ended, "Records", strconv.FormatInt(r.Records, 10))
 	for _, part := range []struct {
 		title  string
@@ -55,29 +55,29 @@ func (a *app) printRun(r events.RunView) {
 	}{{"Inputs", r.Inputs}, {"Outputs", r.Outputs}} {
 		if len(part.values) > 0 {
 			fmt.Fprintf(w, "\n%s:\n", part.title)
-			fields(w, "  ", pairs("", part.values, value)...)
+			printFields(w, "  ", flattenToPairs("", part.values, formatCompactValue)...)
 		}
 	}
-	a.printPath(r.Path)
+	a.printRunPath(r.Path)
 	a.printDecisions(r.Decisions)
 	a.printTasks(r.Tasks)
-	a.printWaiting(r.Waiting)
-	a.printGlass(r.Glass)
-	a.printUntold(r.Untold)
+	a.printWaitReasons(r.Waiting)
+	a.printOverrides(r.Glass)
+	a.printUndelivered(r.Untold)
 }
 
-// origin is where a definition came from: "penstock/release.yaml of
+// formatOrigin describes where a definition came from: "penstock/release.yaml in
 // git+https://… at 1f2e3d4c5b6a, by ana@acme.example".
-func origin(o *events.Origin) string {
+func formatOrigin(o *events.Origin) string {
 	if o == nil {
 		return ""
 	}
 	text := o.File
 	if o.Source != "" {
-		text = join(o.File, "of "+o.Source)
+		text = joinWords(o.File, "of "+o.Source)
 	}
 	if o.Commit != "" {
-		text += " at " + commit(o.Commit)
+		text += " at " + shortCommit(o.Commit)
 	}
 	if o.Author != "" {
 		text += ", by " + o.Author
@@ -85,97 +85,98 @@ func origin(o *events.Origin) string {
 	return text
 }
 
-// commit is the beginning of a commit's name.
-func commit(name string) string { return name[:min(len(name), 12)] }
+// shortCommit abbreviates a shortCommit hash to 12 characters.
+func shortCommit(hash string) string { return hash[:min(len(hash), 12)] }
 
-func nonEmpty(s string) []string {
+func sliceIfSet(s string) []string {
 	if s == "" {
 		return nil
 	}
 	return []string{s}
 }
 
-func (a *app) printPath(path []events.Step) {
-	t := table{head: []string{"STATE", "OUTCOME", "ENTERED", "TOOK", "RESULT"}}
+func (a *app) printRunPath(path []events.Step) {
+	t := table{header: []string{"STATE", "OUTCOME", "ENTERED", "TOOK", "RESULT"}}
 	for _, s := range path {
 		state, outcome, took := s.State, s.Outcome, ""
 		if s.Visit > 1 {
 			state += " #" + strconv.Itoa(s.Visit)
 		}
 		if s.LeftAt != nil {
-			took = short(s.LeftAt.Sub(s.EnteredAt))
+			took = formatDuration(s.LeftAt.Sub(s.EnteredAt))
 		} else if outcome == "" {
 			outcome = "…"
 		}
-		t.add(state, outcome, stamp(s.EnteredAt), took, join(values(s.Outputs), errorText(s.Error)))
+		t.addRow(state, outcome, formatTime(s.EnteredAt), took, joinWords(formatKeyValues(s.Outputs), formatTaskError(s.Error)))
 	}
-	t.printUnder(a.stdout, "Path:")
+	t.printSection(a.stdout, "Path:")
 }
 
-// printDecisions shows who said what on the run's approvals, and with which roles.
+// printDecisions prints the decisions on a run's approvals, with each user's roles.
 func (a *app) printDecisions(list []events.DecisionView) {
-	t := table{head: []string{"STATE", "WHO", "SAID", "AS", "TIME", "COMMENT"}}
+	t := table{header: []string{"STATE", "WHO", "SAID", "AS", "TIME", "COMMENT"}}
 	for _, d := range list {
-		word := join(d.Decision, prefixed("to ", d.To))
+		word := joinWords(d.Decision, prefixIfSet("to ", d.To))
 		if d.Stale {
 			word += ", of what has changed since"
 		}
-		t.add(d.State, d.By, word, strings.Join(d.Roles, ", "), stamp(d.At), d.Comment)
+		t.addRow(d.State, d.By, word, strings.Join(d.Roles, ", "), formatTime(d.At), d.Comment)
 	}
-	t.printUnder(a.stdout, "Decisions:")
+	t.printSection(a.stdout, "Decisions:")
 }
 
 func (a *app) printTasks(tasks []events.TaskView) {
-	t := table{head: []string{"STATE", "KIND", "ATTEMPT", "STATUS", "WORKER", "RUNNING", "NOTE"}}
+	t := table{header: []string{"STATE", "KIND", "ATTEMPT", "STATUS", "WORKER", "RUNNING", "NOTE"}}
 	for _, k := range tasks {
 		status, running := k.Status, ""
 		if k.Outcome != "" {
 			status = k.Outcome
 		} else if k.StartedAt != nil {
-			running = short(a.now().Sub(*k.StartedAt))
+			running = formatDuration(a.now().Sub(*k.StartedAt))
 		}
-		t.add(k.State, k.Kind, strconv.Itoa(k.Attempt), status, k.Worker, running, join(k.Progress, prefixed("run ", k.Child), errorText(k.Error)))
+		t.addRow(k.State, k.Kind, strconv.Itoa(k.Attempt), status, k.Worker, running, joinWords(k.Progress, prefixIfSet("run ", k.Child), formatTaskError(k.Error)))
 	}
-	t.printUnder(a.stdout, "Tasks:")
+	t.printSection(a.stdout, "Tasks:")
 }
 
-// printWaiting says what a run waits for, one block for each thing.
-func (a *app) printWaiting(waiting []events.WaitReason) {
+// printWaitReasons prints one block for each thing that a run is waiting for.
+func (a *app) printWaitReasons(waiting []events.WaitReason) {
 	for _, r := range waiting {
-		fmt.Fprintf(a.stdout, "\n%s: %s\n", oneLine(r.State), paint(a.stdout, "waiting", oneLine(r.Summary)))
+		fmt.Fprintf(a.stdout, "\n%s: %s\n", oneLine(r.State), colorize(a.stdout, "waiting", oneLine(r.Summary)))
 		lines := []string{"rule", r.Rule, "missing", strings.Join(r.Missing, "; "), "have", strings.Join(r.Have, "; "),
-			"can", strings.Join(r.Can, ", "), "cannot", strings.Join(r.Cannot, "; "), "since", a.moment(r.Since, "ago"),
-			"until", a.moment(r.Until, "left"), "content", r.Content}
+			"can", strings.Join(r.Can, ", "), "cannot", strings.Join(r.Cannot, "; "), "since", a.formatRelativeTime(r.Since, "ago"),
+			"until", a.formatRelativeTime(r.Until, "left"), "content", r.Content}
 		for _, next := range r.Next {
 			lines = append(lines, "try", next)
 		}
-		fields(a.stdout, "  ", lines...)
+		printFields(a.stdout, "  ", lines...)
 	}
 }
 
-// moment is a time with its distance from now: "… (3m12s ago)", "… (2h left)".
-// A deadline that has passed is a time ago as well.
-func (a *app) moment(t *time.Time, word string) string {
+// formatRelativeTime formats t with its distance from now: "… (3m12s ago)" or "… (2h
+// left)". suffix is "ago" or "left"; a past deadline always uses "ago".
+func (a *app) formatRelativeTime(t *time.Time, suffix string) string {
 	if t == nil {
 		return ""
 	}
-	if word == "left" && t.Before(a.now()) {
-		word = "ago"
+	if suffix == "left" && t.Before(a.now()) {
+		suffix = "ago"
 	}
-	return stamp(*t) + " (" + short(t.Sub(a.now()).Abs()) + " " + word + ")"
+	return formatTime(*t) + " (" + formatDuration(t.Sub(a.now()).Abs()) + " " + suffix + ")"
 }
 
-// runStatus is the failure that a run's status stands for in an exit code, or
-// nil. waiting says whether a wait for people is one.
-func runStatus(r events.RunView, waiting bool) error {
+// runExitStatus returns the failure, if any, whose exit code reports the run's
+// status. A run that is waiting for user action is a failure only if failIfWaiting
+// is set.
+func runExitStatus(r events.RunView, failIfWaiting bool) error {
 	switch {
-	case r.Status == "waiting" && waiting:
-		return (&failure{exit: exitWaiting, code: "waiting", message: "run " + r.ID + " waits for people in " + r.State}).
+	case r.Status == "waiting" && failIfWaiting:
+		return (&failure{exitCode: exitWaiting, code: "waiting", message: "run " + r.ID + " waits for people in " + r.State}).
 			withHint("penstock why %s", r.ID)
 	case r.Status == "done" && r.Outcome == events.Superseded && r.Short != "":
-		return &failure{exit: exitRunFailed, code: "run_failed", message: "run " + r.ID + " ended: " + oneLine(r.Short)}
+		return &failure{exitCode: exitRunFailed, code: "run_failed", message: "run " + r.ID + " ended: " + oneLine(r.Short)}
 	case r.Status == "done" && r.Outcome != events.Succeeded:
-		return (&failure{exit: exitRunFailed, code: "run_failed", message: "run " + r.ID + " ended: " + r.Outcome}).
+		return (&failure{exitCode: exitRunFailed, code: "run_failed", message: "run " + r.ID + " ended: " + r.Outcome}).
 			withHint("penstock why %s", r.ID)
 	}
 	return nil

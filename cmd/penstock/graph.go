@@ -12,11 +12,11 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// drawings are the formats that graph knows.
-var drawings = map[string]func(*workflows.Workflow, graph.Trace) string{"mermaid": graph.Mermaid, "dot": graph.DOT, "svg": graph.SVG}
+// graphRenderers maps each --format value to its renderer.
+var graphRenderers = map[string]func(*workflows.Workflow, graph.Trace) string{"mermaid": graph.Mermaid, "dot": graph.DOT, "svg": graph.SVG}
 
-// drawn is the output of graph as JSON.
-type drawn struct {
+// graphOutput is the JSON output of penstock graph.
+type graphOutput struct {
 	Workflow string `json:"workflow"`
 	Format   string `json:"format"`
 	Run      string `json:"run,omitempty"`
@@ -39,19 +39,19 @@ is a stand-alone picture for light and dark pages.`,
   penstock graph --run k3f9 --format svg > k3f9.svg
   penstock graph release.yaml --format dot | dot -Tpng > release.png`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			draw := drawings[format]
+			draw := graphRenderers[format]
 			if draw == nil {
 				return usagef("--format %q: penstock graph knows mermaid, dot, svg", format)
 			}
 			if len(arg) == 0 && run == "" {
 				return usagef("penstock graph needs WORKFLOW, FILE, DIR or -, or --run RUN").withHint("%s", cmd.UseLine())
 			}
-			w, trace, err := a.toDraw(cmd.Context(), strings.Join(arg, ""), run, name)
+			w, trace, err := a.loadGraphInput(cmd.Context(), strings.Join(arg, ""), run, name)
 			if err != nil {
 				return err
 			}
 			text := draw(w, trace)
-			return show(a, drawn{Workflow: w.Metadata.Name, Format: format, Run: trace.Run, Text: text}, func(drawn) { fmt.Fprint(a.stdout, text) })
+			return printResult(a, graphOutput{Workflow: w.Metadata.Name, Format: format, Run: trace.Run, Text: text}, func(graphOutput) { fmt.Fprint(a.stdout, text) })
 		},
 	}
 	cmd.Flags().StringVar(&format, "format", "mermaid", "`FORMAT`: mermaid, dot or svg")
@@ -61,21 +61,21 @@ is a stand-alone picture for light and dark pages.`,
 	return cmd
 }
 
-// toDraw gives the workflow that is meant and the way of the run, if one is named.
-func (a *app) toDraw(ctx context.Context, arg, run, name string) (w *workflows.Workflow, t graph.Trace, err error) {
+// loadGraphInput returns the workflow to draw and, if run is set, that run's trace.
+func (a *app) loadGraphInput(ctx context.Context, arg, run, name string) (w *workflows.Workflow, t graph.Trace, err error) {
 	if run == "" {
-		w, _, err = a.workflowFrom(ctx, arg, name)
+		w, _, err = a.loadWorkflow(ctx, arg, name)
 		return w, t, err
 	}
 	view, err := fetch[events.RunView](ctx, a, events.VerbGet, events.GetRun{Run: run})
 	switch {
 	case err != nil:
-	case arg != "" && isFile(arg):
-		w, _, err = a.workflowFrom(ctx, arg, name)
+	case arg != "" && isFileArg(arg):
+		w, _, err = a.loadWorkflow(ctx, arg, name)
 	case arg != "" && arg != view.Workflow:
 		err = usagef("run %s is one of %s, not of %s", view.ID, view.Workflow, arg)
 	default:
-		w, err = a.pinned(ctx, view)
+		w, err = a.fetchPinnedWorkflow(ctx, view)
 	}
 	return w, graph.TraceOf(view, time.Now()), err
 }

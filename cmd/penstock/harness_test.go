@@ -23,7 +23,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// now is what the clock of the commands shows in tests.
+// now is the fixed time that commands see in tests.
 var now = time.Date(2026, 3, 2, 15, 0, 0, 0, time.UTC)
 
 func exitCode(err error) string {
@@ -36,19 +36,19 @@ func exitCode(err error) string {
 	return err.Error()
 }
 
-// fake is an engine's API on a real NATS server: it answers each verb with
-// what a test gave it and remembers what it was asked.
-type fake struct {
-	t    *testing.T
-	nc   *nats.Conn
-	url  string
-	dir  string
-	mu   sync.Mutex
-	asks map[string][]json.RawMessage
-	on   map[string]func(json.RawMessage) events.Answer
+// fakeEngine serves the engine's API on a real NATS server. It responds to each verb
+// as the test configures and records the requests.
+type fakeEngine struct {
+	t        *testing.T
+	nc       *nats.Conn
+	url      string
+	dir      string
+	mu       sync.Mutex
+	requests map[string][]json.RawMessage
+	handlers map[string]func(json.RawMessage) events.Answer
 }
 
-func newFake(t *testing.T) *fake {
+func newFakeEngine(t *testing.T) *fakeEngine {
 	t.Helper()
 	s, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true})
 	if err != nil {
@@ -59,13 +59,13 @@ func newFake(t *testing.T) *fake {
 	if !s.ReadyForConnections(time.Minute) {
 		t.Fatal("the NATS server did not start")
 	}
-	f := &fake{t: t, url: s.ClientURL(), dir: t.TempDir(), asks: map[string][]json.RawMessage{}, on: map[string]func(json.RawMessage) events.Answer{}}
+	f := &fakeEngine{t: t, url: s.ClientURL(), dir: t.TempDir(), requests: map[string][]json.RawMessage{}, handlers: map[string]func(json.RawMessage) events.Answer{}}
 	if f.nc, err = nats.Connect(f.url); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(f.nc.Close)
 	for _, prefix := range []string{events.UserPrefix, events.AdminPrefix} {
-		if _, err := f.nc.Subscribe(prefix+">", f.answer); err != nil {
+		if _, err := f.nc.Subscribe(prefix+">", f.serveRequest); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -73,16 +73,16 @@ func newFake(t *testing.T) *fake {
 		t.Fatal(err)
 	}
 	t.Setenv("HOME", f.dir)
-	t.Setenv("XDG_STATE_HOME", filepath.Join(f.dir, "state [1]")) // a name is no pattern
+	t.Setenv("XDG_STATE_HOME", filepath.Join(f.dir, "state [1]")) // brackets catch paths that are used as globs
 	for _, name := range []string{"PENSTOCK_DATA", "NATS_URL", "NATS_USER", "NATS_CREDS", "NO_COLOR"} {
 		t.Setenv(name, "")
 	}
-	f.as(bus.KindUser, "marta")
+	f.useCredential(bus.KindUser, "marta")
 	return f
 }
 
-// as makes the commands use a credential of this principal.
-func (f *fake) as(kind, name string) {
+// useCredential makes commands use a credential for this principal.
+func (f *fakeEngine) useCredential(kind, name string) {
 	f.t.Helper()
 	path := filepath.Join(f.dir, name+".json")
 	c := bus.Credential{URL: f.url, Kind: kind, Name: name}
@@ -92,12 +92,12 @@ func (f *fake) as(kind, name string) {
 	f.t.Setenv("PENSTOCK_CREDENTIAL", path)
 }
 
-func (f *fake) answer(m *nats.Msg) {
+func (f *fakeEngine) serveRequest(m *nats.Msg) {
 	parts := strings.SplitN(m.Subject, ".", 5) // penstock.api.u.<uid>.<verb>
 	verb := parts[4]
 	f.mu.Lock()
-	f.asks[verb] = append(f.asks[verb], m.Data)
-	h := f.on[verb]
+	f.requests[verb] = append(f.requests[verb], m.Data)
+	h := f.handlers[verb]
 	f.mu.Unlock()
 	a := events.Answer{Status: events.StatusError, Code: events.CodeInternal, Reason: "the test has no answer to " + verb}
 	if h != nil {
@@ -107,25 +107,24 @@ func (f *fake) answer(m *nats.Msg) {
 	_ = m.Respond(p)
 }
 
-// handle answers verb by a function.
-func (f *fake) handle(verb string, fn func(json.RawMessage) events.Answer) {
+// handle sets the handler for verb.
+func (f *fakeEngine) handle(verb string, fn func(json.RawMessage) events.Answer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.on[verb] = fn
+	f.handlers[verb] = fn
 }
 
-// gives answers verb with these results, one after the other; the last one
-// stays.
-func (f *fake) gives(verb string, results ...any) {
+// stubResults responds to verb with each result in turn, repeating the last.
+func (f *fakeEngine) stubResults(verb string, results ...any) {
 	next := 0
 	f.handle(verb, func(json.RawMessage) events.Answer {
 		r := results[min(next, len(results)-1)]
 		next++
-		return applied(f.t, r)
+		return appliedAnswer(f.t, r)
 	})
 }
 
-func applied(t *testing.T, result any) events.Answer {
+func appliedAnswer(t *testing.T, result any) events.Answer {
 	p, err := json.Marshal(result)
 	if err != nil {
 		t.Error(err)
@@ -133,41 +132,41 @@ func applied(t *testing.T, result any) events.Answer {
 	return events.Answer{Status: events.StatusApplied, Record: 14, Result: p}
 }
 
-// refuses answers verb with a refusal.
-func (f *fake) refuses(verb, code, reason string) {
+// stubError responds to verb with an error.
+func (f *fakeEngine) stubError(verb, code, reason string) {
 	f.handle(verb, func(json.RawMessage) events.Answer {
 		return events.Answer{Status: events.StatusRefused, Code: code, Reason: reason, Record: 15}
 	})
 }
 
-// asked decodes the last request for verb.
-func asked[T any](f *fake, verb string) T {
+// lastRequest decodes the last request for verb.
+func lastRequest[T any](f *fakeEngine, verb string) T {
 	f.t.Helper()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var v T
-	if len(f.asks[verb]) == 0 {
+	if len(f.requests[verb]) == 0 {
 		f.t.Fatalf("nobody asked for %s", verb)
 	}
-	if err := json.Unmarshal(f.asks[verb][len(f.asks[verb])-1], &v); err != nil {
+	if err := json.Unmarshal(f.requests[verb][len(f.requests[verb])-1], &v); err != nil {
 		f.t.Fatal(err)
 	}
 	return v
 }
 
-// ran is what came of a command.
-type ran struct {
+// cliResult is the exit code and output of a command.
+type cliResult struct {
 	code        int
 	out, stderr string
 }
 
-// penstock runs a command line in this process.
-func penstock(t *testing.T, args ...string) ran {
+// runCLI runs a penstock command line in this process.
+func runCLI(t *testing.T, args ...string) cliResult {
 	t.Helper()
-	return penstockIn(t, "", args...)
+	return runCLIWithStdin(t, "", args...)
 }
 
-func penstockIn(t *testing.T, stdin string, args ...string) ran {
+func runCLIWithStdin(t *testing.T, stdin string, args ...string) cliResult {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -175,11 +174,11 @@ func penstockIn(t *testing.T, stdin string, args ...string) ran {
 	a := newApp(strings.NewReader(stdin), &out, &stderr)
 	a.now = func() time.Time { return now }
 	code := a.execute(ctx, args)
-	return ran{code, out.String(), stderr.String()}
+	return cliResult{code, out.String(), stderr.String()}
 }
 
-// golden compares a command's whole behaviour with a file that people read.
-func golden(t *testing.T, name string, args []string, got ran) {
+// checkGolden compares a command's output and exit code with a golden file.
+func checkGolden(t *testing.T, name string, args []string, got cliResult) {
 	t.Helper()
 	text := fmt.Sprintf("$ penstock %s\n%s", strings.Join(args, " "), got.out)
 	if got.stderr != "" {
@@ -206,8 +205,8 @@ func ptr[T any](v T) *T { return &v }
 
 var interrupt = os.Interrupt
 
-// takesLong skips a test where nobody has asked for those that take long.
-func takesLong(t *testing.T) {
+// skipUnlessLong skips a slow test unless PENSTOCK_LONG is set.
+func skipUnlessLong(t *testing.T) {
 	t.Helper()
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")

@@ -14,11 +14,11 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// healthTimeout is how long a health check waits where --timeout is not given.
+// healthTimeout is the default timeout of penstock healthcheck.
 const healthTimeout = 5 * time.Second
 
-// healthcheckCommand is for containers and supervisors that have no shell and
-// no HTTP client. It needs no credential.
+// healthcheckCommand is for containers and supervisors that have no shell or HTTP
+// client. It needs no credential.
 func (a *app) healthcheckCommand() *cobra.Command {
 	url := "http://" + engine.DefaultHTTP + "/readyz"
 	cmd := &cobra.Command{
@@ -32,40 +32,40 @@ scratch.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, cancel := context.WithTimeout(cmd.Context(), cmp.Or(max(a.timeout, 0), healthTimeout))
 			defer cancel()
-			said, err := askHealth(ctx, url)
+			body, err := checkHealth(ctx, url)
 			if err != nil {
-				return &failure{exit: exitFailed, code: "not_ready", message: clean(err.Error())}
+				return &failure{exitCode: exitFailed, code: "not_ready", message: stripControlChars(err.Error())}
 			}
-			return show(a, map[string]string{"url": url, "answer": said}, func(map[string]string) { fmt.Fprintln(a.stdout, said) })
+			return printResult(a, map[string]string{"url": url, "answer": body}, func(map[string]string) { fmt.Fprintln(a.stdout, body) })
 		},
 	}
 	cmd.Flags().StringVar(&url, "url", url, "URL to request: /readyz, or /livez to check only that the process answers")
 	return cmd
 }
 
-// askHealth gives what url says when it answers 200.
-func askHealth(ctx context.Context, url string) (string, error) {
+// checkHealth requests url and returns the response body if the status is 200.
+func checkHealth(ctx context.Context, url string) (string, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return "", fmt.Errorf("healthcheck: %w", err)
 	}
-	answer, err := http.DefaultClient.Do(req)
+	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return "", fmt.Errorf("healthcheck: no answer: %w", err)
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(answer.Body, 4<<10))
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
 	if err != nil {
 		return "", fmt.Errorf("healthcheck: %s: %w", url, err)
 	}
-	said := clean(string(bytes.TrimSpace(body)))
-	if answer.StatusCode != http.StatusOK {
-		if why := strings.TrimSuffix(url, "/readyz"); why != url { // it says more to who is on its host
-			if _, err := askHealth(ctx, url+"?verbose"); err != nil {
+	text := stripControlChars(string(bytes.TrimSpace(body)))
+	if resp.StatusCode != http.StatusOK {
+		if why := strings.TrimSuffix(url, "/readyz"); why != url { // ?verbose gives local clients more detail
+			if _, err := checkHealth(ctx, url+"?verbose"); err != nil {
 				return "", err
 			}
 		}
-		return "", fmt.Errorf("healthcheck: %s answers %s: %s", url, answer.Status, said)
+		return "", fmt.Errorf("healthcheck: %s answers %s: %s", url, resp.Status, text)
 	}
-	return said, nil
+	return text, nil
 }

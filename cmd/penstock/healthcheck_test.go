@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestHealthcheckExitsWithWhatTheServerSays(t *testing.T) {
+func TestHealthcheck_ExitCodes(t *testing.T) {
 	status := http.StatusOK
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(status)

@@ -27,7 +27,7 @@ listed below the table.`,
   penstock history production -o json | jq -r '.deployments[0].commit'`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			q.Environment = arg[0]
-			return report(cmd.Context(), a, events.VerbEnvHistory, q, a.printHistory)
+			return fetchAndPrint(cmd.Context(), a, events.VerbEnvHistory, q, a.printHistory)
 		},
 	}
 	cmd.Flags().IntVar(&q.Limit, "limit", 20, "maximum number of `DEPLOYMENTS`")
@@ -38,13 +38,13 @@ listed below the table.`,
 func (a *app) printHistory(h events.History) {
 	if len(h.Deployments) == 0 {
 		if flag, in, ok := workflows.CutFlagPlace(h.Environment); ok {
-			a.note("no release of %s in %s has been completed yet; penstock flags says who gets it", oneLine(flag), oneLine(in))
+			a.printNote("no release of %s in %s has been completed yet; penstock flags says who gets it", oneLine(flag), oneLine(in))
 			return
 		}
-		a.note("nothing was deployed to %s yet", oneLine(h.Environment))
+		a.printNote("nothing was deployed to %s yet", oneLine(h.Environment))
 		return
 	}
-	t := table{head: []string{"SINCE", "COMMIT", "ARTIFACT", "RUN", "STATUS", "KIND", "TITLE", "STARTED BY", "APPROVED BY"}}
+	t := table{header: []string{"SINCE", "COMMIT", "ARTIFACT", "RUN", "STATUS", "KIND", "TITLE", "STARTED BY", "APPROVED BY"}}
 	var marks []string
 	for _, d := range h.Deployments {
 		status := render.Status(d.Status)
@@ -56,7 +56,7 @@ func (a *app) printHistory(h events.History) {
 				marks = append(marks, text)
 			}
 		}
-		t.add(stamp(d.At), commit(d.Commit), cmp.Or(render.Digests(render.ArtifactsOf(&d)), "(stopped)"), d.Run, status, render.Kind(&d),
+		t.addRow(formatTime(d.At), shortCommit(d.Commit), cmp.Or(render.Digests(render.ArtifactsOf(&d)), "(stopped)"), d.Run, status, render.Kind(&d),
 			d.Title, d.StartedBy, strings.Join(d.ApprovedBy, ", "))
 	}
 	t.print(a.stdout, "")
@@ -66,7 +66,7 @@ func (a *app) printHistory(h events.History) {
 	for _, d := range h.Deployments {
 		if d.Glass != nil {
 			fmt.Fprintf(a.stdout, "\n%s:", oneLine(d.Run))
-			a.printGlass([]events.GlassView{*d.Glass})
+			a.printOverrides([]events.GlassView{*d.Glass})
 		}
 	}
 }

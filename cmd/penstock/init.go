@@ -28,10 +28,10 @@ import (
 //go:embed init/*.tmpl
 var initTemplates embed.FS
 
-// initFolder is where init writes, below the directory it looks at.
+// initFolder is the subdirectory of the project that init writes to.
 const initFolder = "penstock"
 
-// initFiles are what init writes, by the template each is made of.
+// initFiles lists the files that init writes, with their templates.
 var initFiles = []struct{ name, template string }{
 	{"release.yaml", "release.yaml.tmpl"},
 	{"environments.yaml", "environments.yaml.tmpl"},
@@ -77,9 +77,9 @@ that cover it. --list lists them.`,
 			case cmd.Flag("from").Changed && image != "":
 				return usagef("a starter workflow names its own artifacts; leave out --image")
 			case cmd.Flag("from").Changed:
-				return a.initFrom(from, dir)
+				return a.initFromStarter(from, dir)
 			}
-			p, err := lookAt(dir, name)
+			p, err := detectProject(dir, name)
 			if err != nil {
 				return err
 			}
@@ -87,20 +87,20 @@ that cover it. --list lists them.`,
 			if p.Image, p.Dockerfile = image, missing == nil; image != "" && !p.Dockerfile && p.Sort != "go" {
 				return usagef("--image: %s has no Dockerfile and no Go program to make an image of", dir)
 			}
-			there := a.askRunning(cmd.Context())
-			if there != nil {
-				p.User = cmp.Or(there.catalog.UserByIdentity(p.Identity), p.User)
-				p.Shared = len(there.catalog.Roles) > 0
+			server := a.queryRunningServer(cmd.Context())
+			if server != nil {
+				p.User = cmp.Or(server.catalog.UserByIdentity(p.Identity), p.User)
+				p.Shared = len(server.catalog.Roles) > 0
 			}
-			wrote, left, err := writeInit(filepath.Join(dir, initFolder), p)
+			wrote, left, err := writeInitFiles(filepath.Join(dir, initFolder), p)
 			if err != nil {
 				return err
 			}
-			if err := a.printInit(p, there, wrote, left); err != nil {
+			if err := a.printProjectInit(p, server, wrote, left); err != nil {
 				return err
 			}
 			if p.Dockerfile && image == "" && len(wrote) > 0 && docker.Answers(cmd.Context()) {
-				a.note("note: there is a Dockerfile, and Docker runs here. To build an image and deploy containers, remove %s and give --image NAME, such as registry.acme.example/%s", p.Folder, p.Name)
+				a.printNote("note: there is a Dockerfile, and Docker runs here. To build an image and deploy containers, remove %s and give --image NAME, such as registry.acme.example/%s", p.Folder, p.Name)
 			}
 			return nil
 		},
@@ -119,7 +119,7 @@ that cover it. --list lists them.`,
 	return cmd
 }
 
-// initView is the output of init as JSON.
+// initView is the JSON output of penstock init.
 type initView struct {
 	Found string   `json:"found"`
 	Wrote []string `json:"wrote"`
@@ -127,22 +127,24 @@ type initView struct {
 	Next  []string `json:"next"`
 }
 
-// runningServer is what init asks a server that runs already.
+// runningServer holds the status and definitions of a server that is already
+// running.
 type runningServer struct {
 	info    events.ServerInfo
 	catalog *workflows.Catalog
 }
 
-// askRunning asks the server that the next commands would find, if it answers.
-func (a *app) askRunning(ctx context.Context) *runningServer {
+// queryRunningServer queries the server that later commands would use. It returns
+// nil if no server responds.
+func (a *app) queryRunningServer(ctx context.Context) *runningServer {
 	quiet := *a
-	quiet.stderr, quiet.timeout = io.Discard, answerTime
+	quiet.stderr, quiet.timeout = io.Discard, localProbeTimeout
 	defer quiet.disconnect()
 	info, err := fetch[events.ServerInfo](ctx, &quiet, events.VerbServer, nil)
-	if err != nil { // without a server there is nothing to ask
+	if err != nil { // init works without a server
 		return nil
 	}
-	docs, err := quiet.documents(ctx)
+	docs, err := quiet.fetchActiveDocuments(ctx)
 	if err != nil {
 		return nil
 	}
@@ -150,16 +152,16 @@ func (a *app) askRunning(ctx context.Context) *runningServer {
 	return &runningServer{info, set.Catalog()}
 }
 
-// nextSteps are the commands that bring the project to production.
-func nextSteps(p project, there *runningServer) []string {
+// nextSteps returns the commands that take the project to production.
+func nextSteps(p project, server *runningServer) []string {
 	var next []string
 	switch {
-	case there == nil:
-		next = append(next, "penstock server --workflows "+shellWord(p.Folder))
-	case !there.watches(p.Folder):
-		next = append(next, "penstock apply -f "+shellWord(p.Folder))
+	case server == nil:
+		next = append(next, "penstock server --workflows "+shellQuote(p.Folder))
+	case !server.watchesFolder(p.Folder):
+		next = append(next, "penstock apply -f "+shellQuote(p.Folder))
 	}
-	if there == nil || len(there.info.Workers) == 0 {
+	if server == nil || len(server.info.Workers) == 0 {
 		next = append(next, "penstock worker")
 	}
 	if p.Sort == "plain" {
@@ -167,33 +169,33 @@ func nextSteps(p project, there *runningServer) []string {
 	}
 	head := "git rev-parse HEAD"
 	if dir := path.Dir(p.Folder); dir != "." {
-		head = "git -C " + shellWord(dir) + " rev-parse HEAD"
+		head = "git -C " + shellQuote(dir) + " rev-parse HEAD"
 	}
 	return append(next, "penstock run "+p.Name+" --input commit=$("+head+") --wait")
 }
 
-func (r *runningServer) watches(folder string) bool {
+func (r *runningServer) watchesFolder(folder string) bool {
 	abs, err := filepath.Abs(folder)
 	return err == nil && slices.ContainsFunc(r.info.Sources, func(s events.DefinitionSource) bool { return s.Source == "folder:"+abs })
 }
 
-func (a *app) printInit(p project, there *runningServer, wrote, left []string) error {
+func (a *app) printProjectInit(p project, server *runningServer, wrote, skipped []string) error {
 	where := "on the server that runs already"
-	if there == nil {
+	if server == nil {
 		where = "each in a terminal of its own"
 	}
-	return a.showInit(initView{Found: p.Sort, Wrote: wrote, Left: left, Next: nextSteps(p, there)}, "found "+p.About, func() {
-		a.noteProject(p)
-		if there != nil && len(left) == 0 && there.catalog.Workflows[p.Name] != nil {
-			a.note("note: the server has a workflow %s already; unless that is this one, remove the files and give --name", p.Name)
+	return a.printInitResult(initView{Found: p.Sort, Wrote: wrote, Left: skipped, Next: nextSteps(p, server)}, "found "+p.About, func() {
+		a.printProjectWarnings(p)
+		if server != nil && len(skipped) == 0 && server.catalog.Workflows[p.Name] != nil {
+			a.printNote("note: the server has a workflow %s already; unless that is this one, remove the files and give --name", p.Name)
 		}
 	}, "Next, "+where+":", "The run will wait for you: penstock approve")
 }
 
-// showInit shows what was written, and what to do next.
-func (a *app) showInit(v initView, head string, notes func(), next, last string) error {
+// printInitResult prints the files that init wrote or skipped, and the next steps.
+func (a *app) printInitResult(v initView, head string, notes func(), next, last string) error {
 	v.Wrote, v.Left = nonNil(v.Wrote), nonNil(v.Left)
-	return show(a, v, func(initView) {
+	return printResult(a, v, func(initView) {
 		fmt.Fprintln(a.stdout, head)
 		for _, name := range v.Wrote {
 			fmt.Fprintf(a.stdout, "  wrote %s\n", name)
@@ -210,33 +212,33 @@ func (a *app) showInit(v initView, head string, notes func(), next, last string)
 	})
 }
 
-// noteProject tells what keeps the first run from working.
-func (a *app) noteProject(p project) {
+// printProjectWarnings prints the problems that would make the first run fail.
+func (a *app) printProjectWarnings(p project) {
 	switch {
 	case p.GitSaid != "":
-		a.note("note: git does not read the repository:\n%s", clean(p.GitSaid))
+		a.printNote("note: git does not read the repository:\n%s", stripControlChars(p.GitSaid))
 	case p.Sort != "plain" && !p.Commits:
-		a.note("note: %s has no commit in git yet; a build starts from a commit", p.Repository)
+		a.printNote("note: %s has no commit in git yet; a build starts from a commit", p.Repository)
 	case p.Sort != "plain" && p.Unpushed:
-		a.note("note: a build fetches from %s, which does not have the newest commit; push it, or run with --input repository=$PWD", p.Repository)
+		a.printNote("note: a build fetches from %s, which does not have the newest commit; push it, or run with --input repository=$PWD", p.Repository)
 	}
 	if p.Sort == "node" && !p.Starts {
-		a.note("note: package.json has no script \"start\"; a deployment runs npm start")
+		a.printNote("note: package.json has no script \"start\"; a deployment runs npm start")
 	}
 }
 
-// writeInit writes the files that are not there yet into dir.
-func writeInit(dir string, p project) (wrote, left []string, err error) {
+// writeInitFiles renders the templates for p into dir, skipping existing files.
+func writeInitFiles(dir string, p project) (wrote, skipped []string, err error) {
 	tmpl := template.New("").Delims("<%", "%>")
 	_, err = tmpl.Funcs(template.FuncMap{
-		"quote": quote,
-		"word":  shellWord,
+		"quote": quoteYAML,
+		"word":  shellQuote,
 		"join":  path.Join,
 		"list":  func(items ...string) []string { return items },
 		"indent": func(n int, text string) string {
 			return strings.ReplaceAll(text, "\n", "\n"+strings.Repeat(" ", n))
 		},
-		"commands": func(what string) (string, error) { // that the project's tasks run, from commands.tmpl
+		"commands": func(what string) (string, error) { // renders the project's task commands from commands.tmpl
 			var b strings.Builder
 			err := tmpl.ExecuteTemplate(&b, p.Sort+" "+what, p)
 			return b.String(), err
@@ -253,31 +255,31 @@ func writeInit(dir string, p project) (wrote, left []string, err error) {
 		}
 		files = append(files, library.File{Name: f.name, Content: b.Bytes()})
 	}
-	return writeFiles(dir, append(files, library.File{Name: schemaFile, Content: schema.JSON}))
+	return writeMissingFiles(dir, append(files, library.File{Name: schemaFile, Content: schema.JSON}))
 }
 
-// writeFiles writes the files that are not there yet into a folder.
-func writeFiles(folder string, files []library.File) (wrote, left []string, err error) {
+// writeMissingFiles writes files to folder, skipping those that already exist.
+func writeMissingFiles(folder string, files []library.File) (wrote, skipped []string, err error) {
 	if err := os.MkdirAll(folder, 0o755); err != nil {
 		return nil, nil, err
 	}
 	for _, f := range files {
 		path := filepath.Join(folder, f.Name)
-		created, err := writeNew(path, f.Content)
+		created, err := writeFileIfAbsent(path, f.Content)
 		if err != nil {
-			return wrote, left, err
+			return wrote, skipped, err
 		}
 		if created {
 			wrote = append(wrote, filepath.ToSlash(path))
 		} else {
-			left = append(left, filepath.ToSlash(path))
+			skipped = append(skipped, filepath.ToSlash(path))
 		}
 	}
-	return wrote, left, nil
+	return wrote, skipped, nil
 }
 
-// writeNew writes a file unless there is one.
-func writeNew(name string, content []byte) (created bool, err error) {
+// writeFileIfAbsent creates a file unless it already exists.
+func writeFileIfAbsent(name string, content []byte) (created bool, err error) {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	if errors.Is(err, fs.ErrExist) {
 		return false, nil
@@ -289,10 +291,10 @@ func writeNew(name string, content []byte) (created bool, err error) {
 	return true, errors.Join(err, f.Close())
 }
 
-// quote writes a text as a YAML string.
-func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
+// quoteYAML returns s as a single-quoted YAML string.
+func quoteYAML(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
 
-// starterView is a starter workflow as JSON.
+// starterView is the JSON form of a starter workflow.
 type starterView struct {
 	Name  string `json:"name"`
 	About string `json:"about"`
@@ -307,21 +309,21 @@ func (a *app) printStarters() error {
 		}
 		return a.printJSON(map[string]any{"starters": views})
 	}
-	t := table{head: []string{"NAME", "IS"}}
+	t := table{header: []string{"NAME", "IS"}}
 	for _, s := range list {
-		t.add(s.Name, s.About)
+		t.addRow(s.Name, s.About)
 	}
 	t.print(a.stdout, "")
 	return nil
 }
 
-// initFrom writes a starter workflow into the folder below dir. A file that is
-// there already and says something else keeps all of it from being written:
-// half of a starter and half of something else fit nobody.
-func (a *app) initFrom(name, dir string) error {
+// initFromStarter writes a starter workflow to the penstock folder in dir. It writes
+// nothing if any file already exists with different content, because a partial
+// starter would not work.
+func (a *app) initFromStarter(name, dir string) error {
 	starter, ok := library.Named(name)
 	if !ok {
-		return unknownStarter(name)
+		return unknownStarterError(name)
 	}
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return usagef("%s: there is no such directory", dir)
@@ -332,20 +334,20 @@ func (a *app) initFrom(name, dir string) error {
 	}
 	files = append(files, library.File{Name: schemaFile, Content: schema.JSON})
 	folder := filepath.Join(dir, initFolder)
-	if err := free(folder, files); err != nil {
+	if err := checkNoConflicts(folder, files); err != nil {
 		return err
 	}
-	wrote, left, err := writeFiles(folder, files)
+	wrote, left, err := writeMissingFiles(folder, files)
 	if err != nil {
 		return err
 	}
-	typed := shellWord(filepath.ToSlash(folder))
+	typed := shellQuote(filepath.ToSlash(folder))
 	next := []string{"penstock check " + typed, "penstock test " + typed, "penstock graph " + typed + " --name " + starter.Workflow}
-	return a.showInit(initView{Found: starter.Name, Wrote: wrote, Left: left, Next: next}, starter.Name+": "+starter.About, func() {},
+	return a.printInitResult(initView{Found: starter.Name, Wrote: wrote, Left: left, Next: next}, starter.Name+": "+starter.About, func() {},
 		"Next:", "Then put your people, places and task kinds in the place of those.")
 }
 
-func unknownStarter(name string) error {
+func unknownStarterError(name string) error {
 	var names []string
 	for _, s := range library.List() {
 		names = append(names, s.Name)
@@ -357,10 +359,10 @@ func unknownStarter(name string) error {
 	return f.withHint("penstock init --list lists them")
 }
 
-// free reports an error when one of the files is there and is another one. The
-// schema is left as it is.
-func free(folder string, files []library.File) error {
-	var taken []string
+// checkNoConflicts returns an error if any of the files exists with different
+// content. It ignores the schema file.
+func checkNoConflicts(folder string, files []library.File) error {
+	var conflicts []string
 	for _, f := range files {
 		have, err := os.ReadFile(filepath.Join(folder, f.Name))
 		if errors.Is(err, fs.ErrNotExist) || f.Name == schemaFile {
@@ -370,12 +372,12 @@ func free(folder string, files []library.File) error {
 			return err
 		}
 		if !bytes.Equal(have, f.Content) {
-			taken = append(taken, f.Name)
+			conflicts = append(conflicts, f.Name)
 		}
 	}
-	if len(taken) == 0 {
+	if len(conflicts) == 0 {
 		return nil
 	}
-	return (&failure{exit: exitFailed, code: "exists", message: fmt.Sprintf("%s has %s already; nothing was written", filepath.ToSlash(folder), strings.Join(taken, ", "))}).
+	return (&failure{exitCode: exitFailed, code: "exists", message: fmt.Sprintf("%s has %s already; nothing was written", filepath.ToSlash(folder), strings.Join(conflicts, ", "))}).
 		withHint("name another directory, and take over from there what fits")
 }

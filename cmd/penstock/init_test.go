@@ -14,7 +14,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func TestInitOffersContainersWhereDockerRuns(t *testing.T) {
+func TestInit_SuggestsImageWhenDockerRuns(t *testing.T) {
 	engine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Api-Version", "1.41") }))
 	defer engine.Close()
 	for _, c := range []struct {
@@ -30,20 +30,20 @@ func TestInitOffersContainersWhereDockerRuns(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, c.file), []byte("FROM scratch\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		got := penstock(t, "init", dir, "--name", "shop")
+		got := runCLI(t, "init", dir, "--name", "shop")
 		if got.code != exitOK || strings.Contains(got.stderr, "--image") != c.offered {
 			t.Errorf("%s at %s: exit %d: %s", c.file, c.host, got.code, got.stderr)
 		}
 	}
 }
 
-// started builds a project with the command that init writes for it, and starts
-// the artifact on port 8123. It gives what that prints. Tools are shell scripts
-// that stand in for programs.
-func started(t *testing.T, files, tools map[string]string) string {
+// buildAndStartProject builds a project with the command that init writes for it,
+// starts the artifact on port 8123 and returns its output. tools maps program names
+// to stub shell scripts.
+func buildAndStartProject(t *testing.T, files, tools map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
-	source := filepath.Join(dir, "shop [1]") // a name is no pattern
+	source := filepath.Join(dir, "shop [1]") // brackets catch paths that are used as globs
 	put := func(path, text string) {
 		t.Helper()
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -61,10 +61,10 @@ func started(t *testing.T, files, tools map[string]string) string {
 	}
 	put(filepath.Join(dir, "instance", "started"), "")
 	t.Setenv("HOME", dir)
-	t.Setenv("XDG_STATE_HOME", filepath.Join(dir, "state")) // which servers run here is not asked
+	t.Setenv("XDG_STATE_HOME", filepath.Join(dir, "state")) // hide any real local servers
 	t.Setenv("PENSTOCK_DATA", "")
 	t.Setenv("PENSTOCK_CREDENTIAL", "")
-	if got := penstock(t, "init", source, "--name", "shop"); got.code != 0 {
+	if got := runCLI(t, "init", source, "--name", "shop"); got.code != 0 {
 		t.Fatal(got.stderr)
 	}
 	written, err := parse.Dir(filepath.Join(source, "penstock"))
@@ -98,10 +98,10 @@ func started(t *testing.T, files, tools map[string]string) string {
 	return run(filepath.Join(dir, "instance"), filepath.Join(source, "release.sh"))
 }
 
-// What init packs has the application, without its history, and unpacks where it
-// is started.
-func TestAPackedApplicationIsTheApplicationAlone(t *testing.T) {
-	got := started(t, map[string]string{"package.json": `{"name": "shop", "scripts": {"start": "node ."}}`, ".git/config": ""},
+// The artifact contains the application without its Git history, and unpacks into
+// its working directory.
+func TestInit_ArtifactContainsOnlyApplication(t *testing.T) {
+	got := buildAndStartProject(t, map[string]string{"package.json": `{"name": "shop", "scripts": {"start": "node ."}}`, ".git/config": ""},
 		map[string]string{"npm": `[ "$1" != start ] || ls -A`})
 	if got != "package.json\nstarted\n" {
 		t.Errorf("the application has\n%s", got)
@@ -111,18 +111,18 @@ func TestAPackedApplicationIsTheApplicationAlone(t *testing.T) {
 	}
 }
 
-func TestAPythonProgramIsStartedSoThatItListensOnItsPort(t *testing.T) {
+func TestInit_PythonStartCommand(t *testing.T) {
 	const (
 		guard   = "if __name__ == '__main__':\n    "
 		flask   = "from flask import Flask\nshop = Flask(__name__)\n" + guard
 		factory = "import flask\rdef create_app():\r    app = flask.Flask(__name__)\r"
 		manage  = guard + "from django.core.management import execute_from_command_line\n"
 	)
-	frozen, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("Flask==3.1.0\r\nGunicorn==23.0.0\r\n") // by PowerShell
+	frozen, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("Flask==3.1.0\r\nGunicorn==23.0.0\r\n") // as PowerShell writes it
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The stand-in for pip installs the program serve.
+	// The pip stub installs a program named serve.
 	python := `[ "$2" = pip ] || exec echo python3 "$@"
 mkdir -p .packages/bin && printf '#!/bin/sh\necho serve "$@"' > .packages/bin/serve && chmod +x .packages/bin/serve`
 	for want, files := range map[string]map[string]string{
@@ -138,7 +138,7 @@ mkdir -p .packages/bin && printf '#!/bin/sh\necho serve "$@"' > .packages/bin/se
 		"serve :8123 shop:make()":                                                  {"Procfile": "release: migrate\r\nweb: serve :$PORT 'shop:make()'\r\n", "requirements.txt": "serve"},
 	} {
 		t.Run(want, func(t *testing.T) {
-			if got := started(t, files, map[string]string{"python3": python}); got != want+"\n" {
+			if got := buildAndStartProject(t, files, map[string]string{"python3": python}); got != want+"\n" {
 				t.Errorf("it runs %s", got)
 			}
 		})

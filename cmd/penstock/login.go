@@ -48,7 +48,7 @@ credential, which ends after 12 hours.`,
 			if err := cred.Write(file); err != nil {
 				return err
 			}
-			a.note("signed in as %s; the credential %s", cred.Name, lastsText(cred))
+			a.printNote("signed in as %s; the credential %s", cred.Name, describeExpiry(cred))
 			return nil
 		},
 	}
@@ -56,28 +56,28 @@ credential, which ends after 12 hours.`,
 	return cmd
 }
 
-// byLogin is where a credential comes from that penstock login has written.
-const byLogin = "penstock login"
+// sourceLogin is the source of a credential that penstock login wrote.
+const sourceLogin = "penstock login"
 
-// loginFile is where the credential of the last login is.
+// loginFile returns the path of the credential from the last login.
 func loginFile() (string, error) {
 	dir, err := stateDir()
 	return filepath.Join(dir, "login.json"), err
 }
 
-// logIn gets a credential by the device flow (RFC 8628).
+// logIn obtains a credential with the OAuth device flow (RFC 8628).
 func (a *app) logIn(ctx context.Context, url string) (*bus.Credential, error) {
-	at := oauth2.Config{ClientID: "penstock", Endpoint: oauth2.Endpoint{DeviceAuthURL: url + "/signin/device", TokenURL: url + "/signin/device/token", AuthStyle: oauth2.AuthStyleInParams}}
-	begun, err := at.DeviceAuth(ctx)
+	config := oauth2.Config{ClientID: "penstock", Endpoint: oauth2.Endpoint{DeviceAuthURL: url + "/signin/device", TokenURL: url + "/signin/device/token", AuthStyle: oauth2.AuthStyleInParams}}
+	auth, err := config.DeviceAuth(ctx)
 	if err != nil {
 		return nil, loginFailure(url, err)
 	}
-	page := cmp.Or(begun.VerificationURIComplete, begun.VerificationURI)
-	a.note("open %s\nand confirm the code %s", page, begun.UserCode)
-	if a.attended {
-		_ = a.openPage(ctx, page) // or the person does
+	page := cmp.Or(auth.VerificationURIComplete, auth.VerificationURI)
+	a.printNote("open %s\nand confirm the code %s", page, auth.UserCode)
+	if a.interactive {
+		_ = a.openBrowser(ctx, page) // the user can open the printed link instead
 	}
-	token, err := at.DeviceAccessToken(ctx, begun)
+	token, err := config.DeviceAccessToken(ctx, auth)
 	if err != nil {
 		return nil, loginFailure(url, err)
 	}
@@ -92,18 +92,18 @@ func (a *app) logIn(ctx context.Context, url string) (*bus.Credential, error) {
 	return &cred, nil
 }
 
-// loginFailure says why there is no credential.
+// loginFailure converts a device flow error to a failure.
 func loginFailure(url string, err error) error {
-	f := &failure{exit: exitFailed, code: "failed", message: fmt.Sprintf("cannot sign in at %s: %s", url, clean(err.Error()))}
-	said, ok := errors.AsType[*oauth2.RetrieveError](err)
+	f := &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf("cannot sign in at %s: %s", url, stripControlChars(err.Error()))}
+	oauthErr, ok := errors.AsType[*oauth2.RetrieveError](err)
 	switch {
 	case !ok:
 		return f
-	case said.ErrorCode == "":
+	case oauthErr.ErrorCode == "":
 		f.message = url + " has no OpenID provider to sign in with"
 		return f.withHint("an administrator sets one up with penstock server --oidc-issuer, or creates a credential: penstock auth user add NAME")
 	}
-	f.exit, f.code, f.message = exitDenied, events.CodeDenied, fmt.Sprintf("not signed in at %s: %s", url, clean(cmp.Or(said.ErrorDescription, said.ErrorCode)))
+	f.exitCode, f.code, f.message = exitDenied, events.CodeDenied, fmt.Sprintf("not signed in at %s: %s", url, stripControlChars(cmp.Or(oauthErr.ErrorDescription, oauthErr.ErrorCode)))
 	return f
 }
 
@@ -117,10 +117,10 @@ func (a *app) logoutCommand() *cobra.Command {
 			}
 			cred, err := bus.ReadCredential(file)
 			if err != nil {
-				a.note("you are not signed in")
+				a.printNote("you are not signed in")
 				return nil
 			}
-			if a.now().Before(cred.Expires) { // else it has ended by itself
+			if a.now().Before(cred.Expires) { // an expired credential needs no revocation
 				if err := a.logOut(cmd.Context(), cred); err != nil {
 					return err
 				}
@@ -128,32 +128,33 @@ func (a *app) logoutCommand() *cobra.Command {
 			if err := os.Remove(file); err != nil {
 				return err
 			}
-			a.note("signed out")
+			a.printNote("signed out")
 			return nil
 		},
 	}
 }
 
-// logOut signs out as a browser does: on the bus the answer would come too late.
+// logOut signs out over HTTP, as a browser does. On the bus, the connection would be
+// revoked before the response arrived.
 func (a *app) logOut(ctx context.Context, cred *bus.Credential) error {
-	transport, err := transportFor(cred)
+	transport, err := newHTTPTransport(cred)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := a.within(ctx)
+	ctx, cancel := a.withRequestTimeout(ctx)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, cred.HTTP+"/signout", nil)
 	if err != nil {
 		return err
 	}
 	r.AddCookie(&http.Cookie{Name: "penstock", Value: cred.Token})
-	answer, err := transport.RoundTrip(r)
+	resp, err := transport.RoundTrip(r)
 	if err != nil {
-		return fmt.Errorf("the credential works on until %s: %w", stamp(cred.Expires), err)
+		return fmt.Errorf("the credential works on until %s: %w", formatTime(cred.Expires), err)
 	}
-	answer.Body.Close()
-	if answer.StatusCode != http.StatusSeeOther {
-		return fmt.Errorf("the credential works on until %s: %s answers %s", stamp(cred.Expires), r.URL, answer.Status)
+	resp.Body.Close()
+	if resp.StatusCode != http.StatusSeeOther {
+		return fmt.Errorf("the credential works on until %s: %s answers %s", formatTime(cred.Expires), r.URL, resp.Status)
 	}
 	return nil
 }

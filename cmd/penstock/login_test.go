@@ -12,8 +12,8 @@ import (
 	"github.com/penstock-cd/penstock/integration/running"
 )
 
-func TestTheCommandLineSignsInThroughAnOpenIDProvider(t *testing.T) {
-	newFake(t) // whose home is empty
+func TestLogin_OpenIDProvider(t *testing.T) {
+	newFakeEngine(t) // for its empty home directory
 	t.Setenv("PENSTOCK_CREDENTIAL", "")
 	p := openid.New(t)
 	p.Is(map[string]any{"sub": "1", "email": "marta@acme.example", "groups": []string{"leads"}})
@@ -34,11 +34,11 @@ func TestTheCommandLineSignsInThroughAnOpenIDProvider(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	got := penstock(t, "login", at)
+	got := runCLI(t, "login", at)
 	if got.code != exitOK || !strings.Contains(got.stderr, "WDJB-MJHT") || !strings.Contains(got.stderr, "signed in as marta@acme.example") {
 		t.Fatalf("exit %d: %s", got.code, got.stderr)
 	}
-	if got := penstock(t, "runs"); got.code != exitOK {
+	if got := runCLI(t, "runs"); got.code != exitOK {
 		t.Errorf("the login cannot read runs: exit %d, %s", got.code, got.stderr)
 	}
 	file, err := loginFile()
@@ -49,14 +49,14 @@ func TestTheCommandLineSignsInThroughAnOpenIDProvider(t *testing.T) {
 	if err != nil || cred.Expires.IsZero() {
 		t.Fatalf("%v, the credential ends %v", err, cred.Expires)
 	}
-	if got := penstock(t, "logout"); got.code != exitOK {
+	if got := runCLI(t, "logout"); got.code != exitOK {
 		t.Errorf("exit %d: %s", got.code, got.stderr)
 	}
 	if conn, err := bus.Connect(t.Context(), cred); err == nil {
 		conn.Close()
 		t.Error("the credential works after signing out")
 	}
-	if got := penstock(t, "login", own.HTTP+"/nowhere"); got.code == exitOK || !strings.Contains(got.stderr, "has no OpenID provider") {
+	if got := runCLI(t, "login", own.HTTP+"/nowhere"); got.code == exitOK || !strings.Contains(got.stderr, "has no OpenID provider") {
 		t.Errorf("a server without a provider: exit %d, %s", got.code, got.stderr)
 	}
 }

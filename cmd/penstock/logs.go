@@ -30,19 +30,19 @@ worker on its host.`,
   penstock logs k3f9 -o json | jq -r 'select(.stream == "stderr") | .text'`,
 		Args: func(cmd *cobra.Command, arg []string) error {
 			if environment == "" {
-				return args("RUN", "[STATE]")(cmd, arg)
+				return expectArgs("RUN", "[STATE]")(cmd, arg)
 			}
-			return args()(cmd, arg)
+			return expectArgs()(cmd, arg)
 		},
-		ValidArgsFunction: a.complete(completeRuns, completeStates),
+		ValidArgsFunction: a.completeArgs(completeRuns, completeStates),
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			ctx, cancel := a.follow(cmd.Context())
+			ctx, cancel := a.withFollowTimeout(cmd.Context())
 			defer cancel()
 			var err error
 			if environment != "" {
-				err = a.deployedLogs(ctx, environment, follow)
+				err = a.printApplicationLogs(ctx, environment, follow)
 			} else {
-				err = a.logs(ctx, events.ReadOutput{Run: arg[0], State: strings.Join(arg[1:], "")}, follow)
+				err = a.printTaskLogs(ctx, events.ReadOutput{Run: arg[0], State: strings.Join(arg[1:], "")}, follow)
 			}
 			if f, ok := context.Cause(ctx).(*failure); ok && err != nil {
 				return f // --timeout
@@ -56,42 +56,44 @@ worker on its host.`,
 	return cmd
 }
 
-// silence is the time in which nobody answers somebody who follows output.
-type silence struct{ since time.Time }
+// outageTimer tracks how long the server has been unresponsive while following
+// output.
+type outageTimer struct{ since time.Time }
 
-// passes reports whether an error is no reason to end: nobody has answered, and
-// not for long yet.
-func (s *silence) passes(err error) bool {
-	const most = 5 * time.Minute
+// shouldRetry reports whether err is a timeout and the outage is still short enough
+// to keep trying.
+func (s *outageTimer) shouldRetry(err error) bool {
+	const maxOutage = 5 * time.Minute
 	if s.since.IsZero() {
 		s.since = time.Now()
 	}
 	f, ok := errors.AsType[*failure](err)
-	return ok && f.exit == exitTimeout && time.Since(s.since) < most
+	return ok && f.exitCode == exitTimeout && time.Since(s.since) < maxOutage
 }
 
-// logs prints output until there is no more: for now, or with follow for good.
-func (a *app) logs(ctx context.Context, q events.ReadOutput, follow bool) error {
-	p := logPrinter{app: a, only: q.State, open: map[string]string{}, attempts: map[string]bool{}}
-	defer p.end("")
+// printTaskLogs prints the available task output. With follow, it continues until
+// the run ends.
+func (a *app) printTaskLogs(ctx context.Context, q events.ReadOutput, follow bool) error {
+	p := logPrinter{app: a, requestedState: q.State, partialLines: map[string]string{}, attempts: map[string]bool{}}
+	defer p.flush("")
 	printed := false
-	var silent silence
+	var outage outageTimer
 	for {
 		if q.Wait = 0; follow {
-			q.Wait = holdFor.Milliseconds()
+			q.Wait = longPollWait.Milliseconds()
 		}
 		var page events.Output
-		limit := a.limit() + time.Duration(q.Wait)*time.Millisecond
-		if _, err := a.askFor(ctx, limit, events.VerbOutput, q, &page); err != nil {
-			if !follow || ctx.Err() != nil || !silent.passes(err) {
+		limit := a.timeoutPerRequest() + time.Duration(q.Wait)*time.Millisecond
+		if _, err := a.sendRequestWithTimeout(ctx, limit, events.VerbOutput, q, &page); err != nil {
+			if !follow || ctx.Err() != nil || !outage.shouldRetry(err) {
 				return err
 			}
 			continue
 		}
-		silent = silence{}
+		outage = outageTimer{}
 		for _, c := range page.Chunks {
 			printed = true
-			if err := p.print(c); err != nil {
+			if err := p.printChunk(c); err != nil {
 				return err
 			}
 		}
@@ -100,142 +102,143 @@ func (a *app) logs(ctx context.Context, q events.ReadOutput, follow bool) error 
 			if printed {
 				return nil
 			}
-			if err := a.knowsState(ctx, q); err != nil {
+			if err := a.checkStateVisited(ctx, q); err != nil {
 				return err
 			}
 			if page.RemovedAfter > 0 {
-				a.note("no output%s any more: output is removed after %d days", prefixed(" of ", q.State), page.RemovedAfter)
+				a.printNote("no output%s any more: output is removed after %d days", prefixIfSet(" of ", q.State), page.RemovedAfter)
 				return nil
 			}
-			a.note("no output%s", prefixed(" of ", q.State))
+			a.printNote("no output%s", prefixIfSet(" of ", q.State))
 			return nil
 		}
 	}
 }
 
-// deployedLogs prints what the application in an environment has printed, and
-// with follow what it prints from now on.
-func (a *app) deployedLogs(ctx context.Context, environment string, follow bool) error {
-	p := logPrinter{app: a, only: environment, open: map[string]string{}}
-	defer p.end("")
+// printApplicationLogs prints the output of the application in an environment. With
+// follow, it keeps printing new output.
+func (a *app) printApplicationLogs(ctx context.Context, environment string, follow bool) error {
+	p := logPrinter{app: a, requestedState: environment, partialLines: map[string]string{}}
+	defer p.flush("")
 	q := events.ReadDeployed{Environment: environment}
 	for {
 		var page events.DeployedOutput
-		limit := a.limit() + time.Duration(q.Wait)*time.Millisecond
-		if _, err := a.askFor(ctx, limit, events.VerbEnvOutput, q, &page); err != nil {
+		limit := a.timeoutPerRequest() + time.Duration(q.Wait)*time.Millisecond
+		if _, err := a.sendRequestWithTimeout(ctx, limit, events.VerbEnvOutput, q, &page); err != nil {
 			return err
 		}
 		for _, c := range page.Chunks {
-			if err := p.print(events.OutputChunk{State: environment, Task: c.Instance, Chunk: events.Chunk{Text: c.Text}}); err != nil {
+			if err := p.printChunk(events.OutputChunk{State: environment, Task: c.Instance, Chunk: events.Chunk{Text: c.Text}}); err != nil {
 				return err
 			}
 		}
 		if !follow {
 			if len(page.Chunks) == 0 && q.After == "" {
-				a.note("%s has printed nothing", oneLine(environment))
+				a.printNote("%s has printed nothing", oneLine(environment))
 			}
 			if len(page.Chunks) == 0 {
 				return nil
 			}
 		} else {
-			q.Wait = holdFor.Milliseconds()
+			q.Wait = longPollWait.Milliseconds()
 		}
 		q.After = page.Next
 	}
 }
 
-// knowsState refuses a state that the run was never in, as far as it has come.
-func (a *app) knowsState(ctx context.Context, q events.ReadOutput) error {
+// checkStateVisited returns a not-found failure if the run has not entered the
+// requested state.
+func (a *app) checkStateVisited(ctx context.Context, q events.ReadOutput) error {
 	if q.State == "" {
 		return nil
 	}
 	var run events.RunView
-	if _, err := a.ask(ctx, events.VerbGet, events.GetRun{Run: q.Run}, &run); err != nil {
+	if _, err := a.sendRequest(ctx, events.VerbGet, events.GetRun{Run: q.Run}, &run); err != nil {
 		return err
 	}
 	state, _, _ := strings.Cut(q.State, ".")
-	var been []string
+	var visited []string
 	for _, step := range run.Path {
 		if step.State == state {
 			return nil
 		}
-		if !slices.Contains(been, step.State) {
-			been = append(been, step.State)
+		if !slices.Contains(visited, step.State) {
+			visited = append(visited, step.State)
 		}
 	}
 	if slices.ContainsFunc(run.Tasks, func(t events.TaskView) bool { return t.State == q.State }) {
 		return nil
 	}
-	return &failure{exit: exitNotFound, code: events.CodeNotFound,
-		message: fmt.Sprintf("run %s was not in a state %q; it was in: %s", run.ID, q.State, strings.Join(been, ", "))}
+	return &failure{exitCode: exitNotFound, code: events.CodeNotFound,
+		message: fmt.Sprintf("run %s was not in a state %q; it was in: %s", run.ID, q.State, strings.Join(visited, ", "))}
 }
 
-// logPrinter turns chunks, which may end anywhere, into whole lines, so that
-// the lines of tasks that run side by side do not mix.
+// logPrinter assembles output chunks, which may end mid-line, into whole lines, so
+// that the output of parallel tasks is not interleaved.
 type logPrinter struct {
-	app   *app
-	only  string            // the state that was asked for: its lines need no name
-	open  map[string]string // by stream of a task: the line that has not ended
-	order []string
-	// attempts are the states that have printed, and the ids of their tasks; nil
-	// where what prints is no task.
+	app            *app
+	requestedState string            // its lines are printed without a prefix
+	partialLines   map[string]string // unterminated line of each task stream
+	streamOrder    []string
+	// attempts records the states and tasks that have produced output, to detect a new
+	// attempt. It is nil for application output.
 	attempts map[string]bool
 }
 
-func (p *logPrinter) print(c events.OutputChunk) error {
+func (p *logPrinter) printChunk(c events.OutputChunk) error {
 	if p.app.output == "json" {
-		return p.app.printLine(c)
+		return p.app.printJSONLine(c)
 	}
 	if task := c.State + "\x00" + c.Task; p.attempts != nil && !p.attempts[task] {
 		if p.attempts[c.State] {
-			p.line(c.State, "--- the next attempt ---")
+			p.printLine(c.State, "--- the next attempt ---")
 		}
 		p.attempts[c.State], p.attempts[task] = true, true
 	}
 	key := c.State + "\x00" + c.Task + "\x00" + c.Stream
-	text := p.open[key] + c.Text
+	text := p.partialLines[key] + c.Text
 	for {
 		line, rest, ended := strings.Cut(text, "\n")
 		if !ended {
 			break
 		}
-		p.line(c.State, line)
+		p.printLine(c.State, line)
 		text = rest
 	}
-	if _, known := p.open[key]; !known {
-		p.order = append(p.order, key)
+	if _, known := p.partialLines[key]; !known {
+		p.streamOrder = append(p.streamOrder, key)
 	}
-	p.open[key] = text
+	p.partialLines[key] = text
 	if c.End {
-		p.end(c.State + "\x00" + c.Task + "\x00")
+		p.flush(c.State + "\x00" + c.Task + "\x00")
 	}
 	if c.Truncated {
-		p.line(c.State, "(the output was longer than its limit; the rest was not kept)")
+		p.printLine(c.State, "(the output was longer than its limit; the rest was not kept)")
 	}
 	return nil
 }
 
-// end prints the lines of a task, or with "" of all, that never ended.
-func (p *logPrinter) end(task string) {
-	p.order = slices.DeleteFunc(p.order, func(key string) bool {
+// flush prints the unterminated lines of a task, or of all tasks if task is "".
+func (p *logPrinter) flush(task string) {
+	p.streamOrder = slices.DeleteFunc(p.streamOrder, func(key string) bool {
 		if !strings.HasPrefix(key, task) {
 			return false
 		}
-		if text := p.open[key]; text != "" {
+		if text := p.partialLines[key]; text != "" {
 			state, _, _ := strings.Cut(key, "\x00")
-			p.line(state, text)
+			p.printLine(state, text)
 		}
-		delete(p.open, key)
+		delete(p.partialLines, key)
 		return true
 	})
 }
 
-func (p *logPrinter) line(state, text string) {
+func (p *logPrinter) printLine(state, text string) {
 	text = strings.TrimSuffix(text, "\r")
-	if terminal(p.app.stdout) {
-		text = clean(overwritten(text)) // a program's output must not steer the terminal
+	if isTerminal(p.app.stdout) {
+		text = stripControlChars(applyCarriageReturns(text)) // task output must not control the terminal
 	}
-	if state != p.only {
+	if state != p.requestedState {
 		text = oneLine(state) + " | " + text
 	}
 	fmt.Fprintln(p.app.stdout, text)

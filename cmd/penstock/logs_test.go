@@ -7,11 +7,11 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestLogsMarkWhereTheNextAttemptBegins(t *testing.T) {
+func TestLogs_MarksNextAttempt(t *testing.T) {
 	var out bytes.Buffer
-	p := logPrinter{app: &app{stdout: &out}, open: map[string]string{}, attempts: map[string]bool{}}
+	p := logPrinter{app: &app{stdout: &out}, partialLines: map[string]string{}, attempts: map[string]bool{}}
 	for _, c := range [][3]string{{"build", "a", "one\n"}, {"test", "b", "beside\n"}, {"build", "a", "two\n"}, {"build", "c", "three\n"}, {"build", "a", "late\n"}} {
-		if err := p.print(events.OutputChunk{State: c[0], Task: c[1], Chunk: events.Chunk{Text: c[2]}}); err != nil {
+		if err := p.printChunk(events.OutputChunk{State: c[0], Task: c[1], Chunk: events.Chunk{Text: c[2]}}); err != nil {
 			t.Fatal(err)
 		}
 	}

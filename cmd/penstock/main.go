@@ -1,17 +1,18 @@
-// Command penstock is the one binary of Penstock: the server, the workers,
-// and the commands with which people and programs speak to a server.
+// Command penstock is Penstock's single binary: the server, the workers and the
+// command-line client.
 //
-// The commands of people ask the engine over the bus and print the answer.
-// request.go connects and asks, complete.go derives arguments and completion from
-// usage lines, render.go prints. Commands hold these rules:
+// Client commands send a request to the engine over the bus and print the response.
+// request.go connects and sends requests, complete.go derives argument validation
+// and completion from usage lines, and render.go formats output. All commands follow
+// these rules:
 //
-//   - Data goes to stdout, everything else to stderr, so that a pipe gets data only.
-//   - With -o json the output is the type of package events that the engine
-//     answered with; an error is a JSON object on stderr.
-//   - Nothing asks a question unless stdin and stderr are a terminal.
-//   - Colour is for terminals, and never with NO_COLOR set to anything.
-//   - Text that others wrote is printed without control characters.
-//   - The exit code says what kind of failure it was; see docs/cli.md.
+//   - Data goes to stdout and everything else to stderr, so pipes get only data.
+//   - With -o json, the output is the engine's response type from package events,
+//     and an error is a JSON object on stderr.
+//   - Commands prompt only if stdin and stderr are a terminal.
+//   - Color is used only on terminals, and never if NO_COLOR is set.
+//   - Untrusted text is printed without control characters.
+//   - The exit code identifies the kind of failure; see docs/cli.md.
 package main
 
 import (

@@ -18,17 +18,18 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// TestMain puts this binary into PATH as penstock, too, for what needs a process.
+// TestMain also installs the test binary in PATH as penstock, for tests that need a
+// subprocess.
 func TestMain(m *testing.M) {
 	if strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") == "penstock" {
 		main()
 	}
-	testscript.Main(installed{m}, map[string]func(){"stopping": stopping})
+	testscript.Main(binaryInstaller{m}, map[string]func(){"stopping": slowShutdownMain})
 }
 
-type installed struct{ tests *testing.M }
+type binaryInstaller struct{ tests *testing.M }
 
-func (i installed) Run() int {
+func (i binaryInstaller) Run() int {
 	other, err := exec.LookPath("stopping")
 	if err == nil {
 		err = os.Link(other, filepath.Join(filepath.Dir(other), "penstock"+filepath.Ext(other)))
@@ -40,11 +41,10 @@ func (i installed) Run() int {
 	return i.tests.Run()
 }
 
-// TestScripts runs testdata/script: what the commands do without a server, and
-// with one that a script starts.
-// UPDATE=1 writes the outputs that the scripts compare with.
+// TestScripts runs the scripts in testdata/script, with and without a server.
+// UPDATE=1 rewrites their expected output.
 func TestScripts(t *testing.T) {
-	scripts, err := filepath.Abs("testdata/script") // the folder of this process will be theirs
+	scripts, err := filepath.Abs("testdata/script") // the scripts change the working directory
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,30 +62,31 @@ func TestScripts(t *testing.T) {
 			}
 			return os.MkdirAll(home, 0o700)
 		},
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"penstock": succeeds, "exits": exits, "eventually": eventually, "serves": serves},
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){"penstock": scriptCmdPenstock, "exits": scriptCmdExits, "eventually": scriptCmdEventually, "serves": scriptCmdServes},
 	})
 }
 
-// succeeds runs penstock, which must succeed, or fail: ! penstock check bad.yaml.
-func succeeds(ts *testscript.TestScript, neg bool, args []string) {
-	if code := runs(ts, args, nil); (code == "0") == neg {
+// scriptCmdPenstock runs penstock and expects success, or failure if negated: !
+// penstock check bad.yaml.
+func scriptCmdPenstock(ts *testscript.TestScript, neg bool, args []string) {
+	if code := runScriptCommand(ts, args, nil); (code == "0") == neg {
 		ts.Fatalf("penstock %q exited with %s", args, code)
 	}
 }
 
-// exits runs penstock and compares its exit code: exits 2 check bad.yaml.
-func exits(ts *testscript.TestScript, neg bool, args []string) {
+// scriptCmdExits runs penstock and checks its exit code: exits 2 check bad.yaml.
+func scriptCmdExits(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: exits CODE ARGS...")
 	}
-	if got := runs(ts, args[1:], nil); got != args[0] {
+	if got := runScriptCommand(ts, args[1:], nil); got != args[0] {
 		ts.Fatalf("penstock %q exited with %s, want %s", args[1:], got, args[0])
 	}
 }
 
-// eventually runs penstock until it prints something: eventually 'owner by admin' audit log.
-// What was done is in the audit log a moment later.
-func eventually(ts *testscript.TestScript, neg bool, args []string) {
+// scriptCmdEventually runs penstock until its output matches a pattern: eventually
+// 'owner by admin' audit log. The audit log is written asynchronously.
+func scriptCmdEventually(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: eventually REGEXP ARGS...")
 	}
@@ -93,7 +94,7 @@ func eventually(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		var out strings.Builder
-		code := runs(ts, args[1:], &out)
+		code := runScriptCommand(ts, args[1:], &out)
 		if found := want.MatchString(out.String()); found || code != "0" || time.Now().After(deadline) {
 			fmt.Fprint(ts.Stdout(), out.String())
 			if !found {
@@ -104,32 +105,33 @@ func eventually(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// inside is held by the script whose folder and variables this process has.
-var inside sync.Mutex
+// processStateMu is held while a script owns the process's working directory and
+// environment.
+var processStateMu sync.Mutex
 
-// variables are those that scripts set, beside PATH.
-var variables = []string{"HOME", "TMPDIR", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "USER", "GIT_CONFIG_NOSYSTEM", "GIT_TEST_ASSUME_DIFFERENT_OWNER",
+// scriptEnvVars are the environment variables that scripts set, apart from PATH.
+var scriptEnvVars = []string{"HOME", "TMPDIR", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "USER", "GIT_CONFIG_NOSYSTEM", "GIT_TEST_ASSUME_DIFFERENT_OWNER",
 	"GITHUB_ACTIONS", "NATS_URL", "PENSTOCK_CREDENTIAL", "PENSTOCK_DATA", "DOCKER_HOST"}
 
-// runs runs a command line and gives its exit code. It does so in this process:
-// most commands take less time than a process takes to begin. A server gets one,
-// and so does what a script runs with exec. Without stdout, the script gets its output.
-func runs(ts *testscript.TestScript, args []string, stdout io.Writer) string {
+// runScriptCommand runs a command line and returns its exit code. It runs in this
+// process, because starting a process takes longer than most commands; only a server
+// gets a subprocess. If stdout is nil, the output goes to the script.
+func runScriptCommand(ts *testscript.TestScript, args []string, stdout io.Writer) string {
 	if len(args) > 0 && args[0] == "server" {
 		return exitCode(ts.Exec("penstock", args...))
 	}
 	if stdout == nil {
 		stdout = ts.Stdout()
 	}
-	inside.Lock()
-	defer inside.Unlock()
+	processStateMu.Lock()
+	defer processStateMu.Unlock()
 	before, dir := os.Environ(), ts.MkAbs(".")
 	for _, v := range before {
 		if name, _, _ := strings.Cut(v, "="); name != "PATH" {
 			os.Unsetenv(name)
 		}
 	}
-	for _, name := range variables {
+	for _, name := range scriptEnvVars {
 		if value := ts.Getenv(name); value != "" {
 			os.Setenv(name, value)
 		}
@@ -138,7 +140,7 @@ func runs(ts *testscript.TestScript, args []string, stdout io.Writer) string {
 	ts.Check(err)
 	ts.Check(os.Chdir(dir))
 	defer func() {
-		for _, name := range variables {
+		for _, name := range scriptEnvVars {
 			os.Unsetenv(name)
 		}
 		for _, v := range before {
@@ -152,9 +154,9 @@ func runs(ts *testscript.TestScript, args []string, stdout io.Writer) string {
 	return strconv.Itoa(newApp(strings.NewReader(""), stdout, ts.Stderr()).execute(ctx, args))
 }
 
-// serves starts a server in $WORK/data, which the commands find from then on,
-// and waits until it answers: serves --workflows watched.
-func serves(ts *testscript.TestScript, neg bool, args []string) {
+// scriptCmdServes starts a server in $WORK/data, waits until it is ready and points
+// later commands at it: serves --workflows watched.
+func scriptCmdServes(ts *testscript.TestScript, neg bool, args []string) {
 	if neg {
 		ts.Fatalf("usage: serves ARGS...")
 	}
@@ -171,7 +173,7 @@ func serves(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(cmd.Start())
 	ts.Defer(func() {
 		_ = cmd.Process.Signal(os.Interrupt)
-		_ = cmd.Wait() // it was asked to end
+		_ = cmd.Wait() // it was interrupted
 	})
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {

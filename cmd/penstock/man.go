@@ -9,13 +9,13 @@ import (
 	"github.com/spf13/cobra/doc"
 )
 
-// init writes the manual pages of all commands into a folder, and ends:
+// init writes man pages for all commands to a directory and exits:
 //
 //	go run -tags man ./cmd/penstock DIR
 //
-// With SOURCE_DATE_EPOCH they bear that date.
+// SOURCE_DATE_EPOCH sets the date of the pages.
 func init() {
-	root := newApp(os.Stdin, os.Stdout, os.Stderr).root()
+	root := newApp(os.Stdin, os.Stdout, os.Stderr).rootCommand()
 	root.DisableAutoGenTag = true
 	if err := doc.GenManTree(root, &doc.GenManHeader{Source: "Penstock", Manual: "Penstock"}, os.Args[1]); err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -2,5 +2,5 @@
 
 package main
 
-// slower is by how much the race detector stretches time and memory; without it, not at all.
-const slower = 1
+// raceOverhead scales time and memory limits. It is 1 without the race detector.
+const raceOverhead = 1

@@ -14,7 +14,7 @@ import (
 )
 
 func (a *app) notifyCommand() *cobra.Command {
-	c := group("notify", "Try out the channels that notifications go to", a.notifyPreviewCommand(), a.notifyTestCommand())
+	c := newParentCommand("notify", "Try out the channels that notifications go to", a.notifyPreviewCommand(), a.notifyTestCommand())
 	c.Long = `Shows what a channel gets, and whether it arrives.`
 	return c
 }
@@ -50,7 +50,7 @@ buttons.`,
 			if err != nil {
 				return err
 			}
-			return a.printMessage(m, as)
+			return a.printChannelPreview(m, as)
 		},
 	}
 	cmd.Flags().StringVar(&q.Run, "run", "", "`RUN` that the message is about (default: the newest)")
@@ -60,11 +60,11 @@ buttons.`,
 	return cmd
 }
 
-func (a *app) printMessage(m events.ChannelMessage, as string) error {
+func (a *app) printChannelPreview(m events.ChannelMessage, onlyService string) error {
 	services := notify.Services()
 	switch {
-	case as != "":
-		services = []string{as}
+	case onlyService != "":
+		services = []string{onlyService}
 	case slices.Contains(services, m.Service):
 		services = []string{m.Service}
 	}
@@ -76,15 +76,15 @@ func (a *app) printMessage(m events.ChannelMessage, as string) error {
 		}
 		forms[service] = text
 	}
-	return show(a, map[string]any{"message": m, "forms": forms}, func(map[string]any) {
+	return printResult(a, map[string]any{"message": m, "forms": forms}, func(map[string]any) {
 		if m.Problem != "" {
-			a.note("template %s gives no text, so the default text is sent: %s", oneLine(m.Template), clean(m.Problem))
+			a.printNote("template %s gives no text, so the default text is sent: %s", oneLine(m.Template), stripControlChars(m.Problem))
 		}
 		for i, service := range services {
 			if i > 0 {
 				fmt.Fprintln(a.stdout)
 			}
-			fmt.Fprintf(a.stdout, "%s\n%s\n", service+":", clean(forms[service]))
+			fmt.Fprintf(a.stdout, "%s\n%s\n", service+":", stripControlChars(forms[service]))
 		}
 	})
 }
@@ -98,31 +98,32 @@ It is tried once, whatever the quiet time or the digest of the channel. If it
 fails, the command says why and exits with 1.`,
 		Example: `  penstock notify test releases`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			run, err := fetch[events.RunView](cmd.Context(), a, events.VerbChannelTest, events.TestChannel{ID: commandID(), Channel: arg[0]})
+			run, err := fetch[events.RunView](cmd.Context(), a, events.VerbChannelTest, events.TestChannel{ID: newCommandID(), Channel: arg[0]})
 			if err != nil {
 				return err
 			}
-			text, err := a.delivered(cmd.Context(), run.ID)
+			text, err := a.awaitDelivery(cmd.Context(), run.ID)
 			if err != nil {
 				return err
 			}
-			return show(a, map[string]any{"run": run.ID, "channel": arg[0], "result": text}, func(map[string]any) { fmt.Fprintln(a.stdout, text) })
+			return printResult(a, map[string]any{"run": run.ID, "channel": arg[0], "result": text}, func(map[string]any) { fmt.Fprintln(a.stdout, text) })
 		},
 	}
 }
 
-// testPatience is how long a test message is waited for. A worker gives a service a
-// minute to answer.
-const testPatience = 90 * time.Second
+// testDeliveryTimeout is how long to wait for a test message. It exceeds the
+// worker's one-minute timeout for the service.
+const testDeliveryTimeout = 90 * time.Second
 
-// delivered waits until the message of a run is sent, and says how.
-func (a *app) delivered(ctx context.Context, run string) (string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, max(a.timeout, testPatience), errNoAnswer)
+// awaitDelivery waits until a test run's message is sent and returns a description
+// of the result.
+func (a *app) awaitDelivery(ctx context.Context, run string) (string, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, max(a.timeout, testDeliveryTimeout), errRequestTimeout)
 	defer cancel()
-	q, taken, told := events.ReadEvents{Run: run, Whole: true, Wait: 5000}, false, int64(0)
+	q, taskStarted, notificationRecord := events.ReadEvents{Run: run, Whole: true, Wait: 5000}, false, int64(0)
 	for {
 		var page events.EventPage
-		if _, err := a.ask(ctx, events.VerbEvents, q, &page); err != nil && !errors.Is(context.Cause(ctx), errNoAnswer) {
+		if _, err := a.sendRequest(ctx, events.VerbEvents, q, &page); err != nil && !errors.Is(context.Cause(ctx), errRequestTimeout) {
 			return "", err
 		}
 		for i := range page.Events {
@@ -132,26 +133,26 @@ func (a *app) delivered(ctx context.Context, run string) (string, error) {
 			}
 			switch events.ShortType(page.Events[i].Type) {
 			case "notification":
-				told = h.Record
+				notificationRecord = h.Record
 			case "task.queued":
-				told = 0
+				notificationRecord = 0
 			case "task.started":
-				taken = true
+				taskStarted = true
 			case "task.finished":
 				if h.Outcome == events.Succeeded {
 					return fmt.Sprintf("sent through %v", h.Outputs["service"]), nil
 				}
-				return "", &failure{exit: exitFailed, code: h.Error.Code, message: clean(h.Error.Message)}
+				return "", &failure{exitCode: exitFailed, code: h.Error.Code, message: stripControlChars(h.Error.Message)}
 			}
 		}
 		q.After = page.Next
 		switch {
-		case told > 0 && len(page.Events) == 0: // the channel has no url
+		case notificationRecord > 0 && len(page.Events) == 0: // the channel has no url
 			return "subscribers and connected chats have it; the channel has no url", nil
-		case ctx.Err() != nil && taken:
-			return "", &failure{exit: exitTimeout, code: "timeout", message: "the worker has not finished yet"}
+		case ctx.Err() != nil && taskStarted:
+			return "", &failure{exitCode: exitTimeout, code: "timeout", message: "the worker has not finished yet"}
 		case ctx.Err() != nil:
-			return "", (&failure{exit: exitTimeout, code: "timeout", message: "no worker has sent the message"}).withHint("a worker of the kind notify must run: penstock worker --kinds notify")
+			return "", (&failure{exitCode: exitTimeout, code: "timeout", message: "no worker has sent the message"}).withHint("a worker of the kind notify must run: penstock worker --kinds notify")
 		}
 	}
 }

@@ -9,16 +9,16 @@ import (
 	"testing"
 )
 
-// A command in a page: at the beginning of a line of a block, or in backquotes.
-var onPages = regexp.MustCompile("(?m)(?:^[ $]*|`)(?:go run ./cmd/penstock|penstock) ([a-z][^`\n#|]*)")
+// pageCommandPattern matches a command at the start of a line or in backticks.
+var pageCommandPattern = regexp.MustCompile("(?m)(?:^[ $]*|`)(?:go run ./cmd/penstock|penstock) ([a-z][^`\n#|]*)")
 
 var commandWord, flagWord = regexp.MustCompile(`^[a-z][a-z-]*$`), regexp.MustCompile(`^--[a-z][a-z-]*`)
 
-// notCommands begin like a command and are none.
-var notCommands = []string{"task group"} // the beginning of what signs tasks
+// notCommands are phrases that look like commands but are not.
+var notCommands = []string{"task group"} // the prefix of a signed task
 
-// TestPagesShowCommandsThatExist asks for the help of every command that a page
-// shows, and looks for every flag in it.
+// TestPagesShowCommandsThatExist runs --help for every command in the documentation
+// and checks that the help lists each flag used.
 func TestPagesShowCommandsThatExist(t *testing.T) {
 	pages := []string{"README.md"}
 	docs, err := filepath.Glob(filepath.Join("..", "..", "docs", "*.md"))
@@ -37,12 +37,12 @@ func TestPagesShowCommandsThatExist(t *testing.T) {
 			continue
 		}
 		text := strings.ReplaceAll(strings.ReplaceAll(string(p), `\|`, "|"), "\n# ", "\n")
-		for _, m := range onPages.FindAllStringSubmatch(text, -1) {
+		for _, m := range pageCommandPattern.FindAllStringSubmatch(text, -1) {
 			if slices.ContainsFunc(notCommands, func(n string) bool { return strings.HasPrefix(m[1], n) }) {
 				continue
 			}
 			commands++
-			if problem := unknownIn(t, m[1]); problem != "" {
+			if problem := findUnknownWord(t, m[1]); problem != "" {
 				t.Errorf("%s shows `penstock %s`: %s", page, strings.TrimSpace(m[1]), problem)
 			}
 		}
@@ -52,11 +52,10 @@ func TestPagesShowCommandsThatExist(t *testing.T) {
 	}
 }
 
-// helpOf gives the help of a command, and the path of the command that the
-// words led to.
-func helpOf(t *testing.T, words []string) (path, text string) {
+// commandHelp returns the path and help text of the command that words resolve to.
+func commandHelp(t *testing.T, words []string) (path, text string) {
 	t.Helper()
-	got := penstock(t, append(slices.Clone(words), "--help")...)
+	got := runCLI(t, append(slices.Clone(words), "--help")...)
 	if got.code != exitOK {
 		t.Errorf("penstock %s --help exits with %d\n%s", strings.Join(words, " "), got.code, got.stderr)
 	}
@@ -72,8 +71,9 @@ func helpOf(t *testing.T, words []string) (path, text string) {
 	return strings.Join(found, " "), got.out
 }
 
-// unknownIn says which word of a command line there is not.
-func unknownIn(t *testing.T, line string) string {
+// findUnknownWord describes the first unknown command or flag in line, or returns
+// "".
+func findUnknownWord(t *testing.T, line string) string {
 	line, _, _ = strings.Cut(line, "&&")
 	var words, flags []string
 	for i, w := range strings.Fields(line) {
@@ -87,9 +87,9 @@ func unknownIn(t *testing.T, line string) string {
 			words = append(words, w)
 		}
 	}
-	path, text := helpOf(t, words)
-	depth := strings.Count(path, " ")                                          // words of the command without its name
-	takes := regexp.MustCompile(`(?m)^  ` + path + ` [A-Z]`).MatchString(text) // an argument, beside commands of its own
+	path, text := commandHelp(t, words)
+	depth := strings.Count(path, " ")                                          // number of words after "penstock"
+	takes := regexp.MustCompile(`(?m)^  ` + path + ` [A-Z]`).MatchString(text) // takes arguments as well as subcommands
 	if depth == 0 || depth < len(words) && strings.Contains(text, "Available Commands") && !takes {
 		return "there is no such command"
 	}

@@ -17,10 +17,10 @@ import (
 	"time"
 )
 
-// process is the binary with a command line.
-func process(t *testing.T, args ...string) *exec.Cmd {
+// newPenstockProcess returns a command that runs the penstock binary with args.
+func newPenstockProcess(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
-	program, err := exec.LookPath("penstock") // the one that TestMain installs
+	program, err := exec.LookPath("penstock") // installed by TestMain
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,10 +29,10 @@ func process(t *testing.T, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// A command that only computes has nothing to end cleanly.
-func TestASignalEndsAComputationAtOnce(t *testing.T) {
+// A command that only computes has nothing to clean up.
+func TestSignal_StopsComputationImmediately(t *testing.T) {
 	for sent, want := range map[os.Signal]string{os.Interrupt: "130", syscall.SIGTERM: "143"} {
-		cmd := process(t, "test", "--generate", "-")
+		cmd := newPenstockProcess(t, "test", "--generate", "-")
 		in, err := cmd.StdinPipe()
 		if err != nil {
 			t.Fatal(err)
@@ -40,7 +40,7 @@ func TestASignalEndsAComputationAtOnce(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := in.Write(bytes.Repeat([]byte("# more than a pipe holds\n"), 10_000)); err != nil { // it is at work when it has read this
+		if _, err := in.Write(bytes.Repeat([]byte("# more than a pipe holds\n"), 10_000)); err != nil { // once the write returns, the command is running
 			t.Fatal(err)
 		}
 		if err := cmd.Process.Signal(sent); err != nil {
@@ -52,17 +52,18 @@ func TestASignalEndsAComputationAtOnce(t *testing.T) {
 	}
 }
 
-// stopping is a process that was told to stop and takes its time.
-func stopping() {
+// slowShutdownMain is the main function of a process that never finishes its
+// graceful shutdown.
+func slowShutdownMain() {
 	ctx, stop := context.WithCancel(context.Background())
 	stop()
 	early := make(chan os.Signal, 1)
 	signal.Notify(early, os.Interrupt, syscall.SIGTERM)
 	fmt.Println("stops")
-	hardStop(ctx, io.Discard)
+	exitOnSecondSignal(ctx, io.Discard)
 }
 
-func TestASecondSignalEndsAProcessThatStops(t *testing.T) {
+func TestSignal_SecondSignalForcesExit(t *testing.T) {
 	for sent, want := range map[os.Signal]string{os.Interrupt: "130", syscall.SIGTERM: "143"} {
 		cmd := exec.CommandContext(t.Context(), "stopping")
 		out, err := cmd.StdoutPipe()
@@ -78,7 +79,7 @@ func TestASecondSignalEndsAProcessThatStops(t *testing.T) {
 		ended := make(chan string, 1)
 		go func() { ended <- exitCode(cmd.Wait()) }()
 		got := ""
-		for tick := time.NewTicker(time.Millisecond); got == ""; { // the first ones may come too early
+		for tick := time.NewTicker(time.Millisecond); got == ""; { // early signals may arrive before the handler is installed
 			select {
 			case got = <-ended:
 			case <-tick.C:
@@ -91,9 +92,9 @@ func TestASecondSignalEndsAProcessThatStops(t *testing.T) {
 	}
 }
 
-// Collectors read standard error as the log: each line is JSON.
-func TestAServerWritesNothingButItsLog(t *testing.T) {
-	cmd := process(t, "server", "--data", filepath.Join(t.TempDir(), "data"), "--listen", "127.0.0.1:0", "--http", "none", "--no-remember")
+// Log collectors parse stderr, so every line must be JSON.
+func TestServer_StderrIsOnlyJSONLogs(t *testing.T) {
+	cmd := newPenstockProcess(t, "server", "--data", filepath.Join(t.TempDir(), "data"), "--listen", "127.0.0.1:0", "--http", "none", "--no-remember")
 	var log bytes.Buffer
 	cmd.Stderr = &log
 	out, err := cmd.StdoutPipe()

@@ -8,31 +8,31 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-func TestBuildsFetchFromAServerWithoutItsSecrets(t *testing.T) {
+func TestParseRemoteURL_StripsSecrets(t *testing.T) {
 	for origin, want := range map[string][2]string{
 		"https://ana:secret@git.acme.example/acme/shop.git": {"https://git.acme.example/acme/shop.git", "acme/shop"},
 		"ssh://git:secret@git.acme.example:2222/acme/shop":  {"ssh://git@git.acme.example:2222/acme/shop", "acme/shop"},
 		"git@git.acme.example:acme/shop.git":                {"git@git.acme.example:acme/shop.git", "acme/shop"},
-		"http://git.acme.example/acme/shop":                 {}, // a build refuses it
+		"http://git.acme.example/acme/shop":                 {}, // builds reject plain HTTP
 		"/srv/git/shop.git":                                 {},
 		"../shop":                                           {},
 		"":                                                  {},
 	} {
-		if address, id := serverAddress(origin); address != want[0] || id != want[1] {
+		if address, id := parseRemoteURL(origin); address != want[0] || id != want[1] {
 			t.Errorf("%q: %q, %q", origin, address, id)
 		}
 	}
 }
 
-func TestADefinitionIsNamedAfterItsFolder(t *testing.T) {
+func TestToDefinitionName(t *testing.T) {
 	for folder, want := range map[string]string{"My Shop": "my-shop", "2048": "app-2048", "3d-viewer": "3d-viewer", "Résumé": "resume", "null": "app-null", "-": ""} {
-		if got := documentName(folder); got != want {
+		if got := toDefinitionName(folder); got != want {
 			t.Errorf("%q: %q, want %q", folder, got, want)
 		}
 	}
 }
 
-func TestAProjectIsKnownHoweverItsFilesWereSaved(t *testing.T) {
+func TestDetectType_FileEncodings(t *testing.T) {
 	for want, files := range map[string]map[string]string{
 		"the Go module shop":    {"go.mod": "\ufeffmodule shop\n", "main.go": "\ufeffpackage main\r\n"},
 		"the Node package shop": {"package.json": "\ufeff" + `{"name": "shop", "scripts": {"start": "node ."}}`},
@@ -44,13 +44,13 @@ func TestAProjectIsKnownHoweverItsFilesWereSaved(t *testing.T) {
 			}
 		}
 		var p project
-		if p.sort(dir); p.About != want || p.Sort == "node" && !p.Starts {
+		if p.detectType(dir); p.About != want || p.Sort == "node" && !p.Starts {
 			t.Errorf("%+v, want %s", p, want)
 		}
 	}
 }
 
-func TestTheSecretOfWebhooksIsReadHoweverItWasSaved(t *testing.T) {
+func TestReadSecretFile_FileEncodings(t *testing.T) {
 	const secret = "0123456789abcdef"
 	powershell, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(secret + "\r\n")
 	if err != nil {
@@ -61,7 +61,7 @@ func TestTheSecretOfWebhooksIsReadHoweverItWasSaved(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := readSecret("--webhook-secret", file); got != secret {
+		if got, err := readSecretFile("--webhook-secret", file); got != secret {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
 	}

@@ -16,26 +16,25 @@ import (
 	"golang.org/x/term"
 )
 
-// question asks the person at the terminal and gives the line that was typed.
-// Every question of the commands goes through it. A signal ends the question,
-// and with it the command: unsent says what has not happened then.
-func (a *app) question(ctx context.Context, text, unsent string) (string, error) {
-	if a.typed == nil {
-		a.typed = bufio.NewReader(a.stdin)
+// prompt prints text and returns the line that the user enters. A signal cancels the
+// prompt and the command; abortMessage then tells the user what was not done.
+func (a *app) prompt(ctx context.Context, text, abortMessage string) (string, error) {
+	if a.promptReader == nil {
+		a.promptReader = bufio.NewReader(a.stdin)
 	}
-	return a.asked(ctx, text, unsent, func() (string, error) { return a.typed.ReadString('\n') })
+	return a.promptWithReader(ctx, text, abortMessage, func() (string, error) { return a.promptReader.ReadString('\n') })
 }
 
-// asked is question with another way to read the answer.
-func (a *app) asked(ctx context.Context, text, unsent string, answered func() (string, error)) (string, error) {
+// promptWithReader is like prompt, but calls readLine to read the answer.
+func (a *app) promptWithReader(ctx context.Context, text, abortMessage string, readLine func() (string, error)) (string, error) {
 	type answer struct {
 		line string
 		err  error
 	}
 	read := make(chan answer, 1)
 	fmt.Fprint(a.stderr, text)
-	go func() { // a read of a terminal cannot be interrupted; the process ends with it
-		line, err := answered()
+	go func() { // a terminal read cannot be interrupted, so this goroutine may last until exit
+		line, err := readLine()
 		read <- answer{line, err}
 	}()
 	var got answer
@@ -45,7 +44,7 @@ func (a *app) asked(ctx context.Context, text, unsent string, answered func() (s
 	}
 	if ctx.Err() != nil {
 		fmt.Fprintln(a.stderr)
-		return "", asFailure(ctx, context.Cause(ctx)).withHint("%s", unsent)
+		return "", asFailure(ctx, context.Cause(ctx)).withHint("%s", abortMessage)
 	}
 	if got.err != nil && !errors.Is(got.err, io.EOF) {
 		return "", got.err
@@ -53,39 +52,40 @@ func (a *app) asked(ctx context.Context, text, unsent string, answered func() (s
 	return strings.TrimSpace(got.line), nil
 }
 
-// confirm asks whether to go on. Everything but a yes is an error, which says
-// what has not happened.
-func (a *app) confirm(ctx context.Context, verb, unsent string) error {
-	line, err := a.question(ctx, verb+"? [y/N] ", unsent)
+// confirm asks a yes/no question. Any answer but yes returns a failure with
+// abortMessage.
+func (a *app) confirm(ctx context.Context, verb, abortMessage string) error {
+	line, err := a.prompt(ctx, verb+"? [y/N] ", abortMessage)
 	if err != nil {
 		return err
 	}
 	if line = strings.ToLower(line); line != "y" && line != "yes" {
-		return &failure{exit: exitFailed, code: "not_confirmed", message: unsent}
+		return &failure{exitCode: exitFailed, code: "not_confirmed", message: abortMessage}
 	}
 	return nil
 }
 
-// choose asks for the number of one of n things that were listed, from 1.
-func (a *app) choose(ctx context.Context, what string, n int, unsent string) (int, error) {
-	line, err := a.question(ctx, fmt.Sprintf("%s? [1-%d] ", what, n), unsent)
+// promptForIndex asks the user to promptForIndex one of n listed items and returns its
+// 1-based index.
+func (a *app) promptForIndex(ctx context.Context, what string, n int, abortMessage string) (int, error) {
+	line, err := a.prompt(ctx, fmt.Sprintf("%s? [1-%d] ", what, n), abortMessage)
 	if err != nil {
 		return 0, err
 	}
 	if i, err := strconv.Atoi(line); err == nil && i >= 1 && i <= n {
 		return i, nil
 	}
-	return 0, &failure{exit: exitFailed, code: "not_confirmed", message: unsent}
+	return 0, &failure{exitCode: exitFailed, code: "not_confirmed", message: abortMessage}
 }
 
-// secretFlag lets a command take secret inputs out of files. The list of processes
-// shows arguments to everybody on the host.
-func secretFlag(cmd *cobra.Command) *[]string {
+// addSecretFlag adds the --secret flag, which reads secret inputs from files because
+// command-line arguments are visible to all users on the host.
+func addSecretFlag(cmd *cobra.Command) *[]string {
 	return cmd.Flags().StringArray("secret", nil, "read a secret input from a file, - for stdin, as `NAME=FILE`; repeatable (default: you are asked on a terminal)")
 }
 
-// readSecrets reads the files of NAME=FILE pairs. The line break at the end of a
-// file is not part of a secret of one line.
+// readSecrets reads the files in NAME=FILE pairs. It trims the trailing newline from
+// a single-line secret.
 func (a *app) readSecrets(pairs []string) (map[string]string, error) {
 	secrets := map[string]string{}
 	for _, pair := range pairs {
@@ -106,42 +106,43 @@ func (a *app) readSecrets(pairs []string) (map[string]string, error) {
 	return secrets, nil
 }
 
-// askWith sends a request that holds a map with secret inputs. A person is asked for
-// those that are missing, and the request is sent again.
-func askWith[V any](ctx context.Context, a *app, verb string, request any, secrets map[string]V, result any) (events.Answer, error) {
+// sendRequestWithSecrets sends a request that references the secrets map. If the
+// server reports missing secrets, it prompts for them, adds them to the map and
+// resends the request.
+func sendRequestWithSecrets[V any](ctx context.Context, a *app, verb string, request any, secrets map[string]V, result any) (events.Answer, error) {
 	for {
-		answer, err := a.ask(ctx, verb, request, result)
+		answer, err := a.sendRequest(ctx, verb, request, result)
 		var missing events.SecretsNeeded
 		if err == nil || json.Unmarshal(answer.Result, &missing) != nil || len(missing.Secrets) == 0 {
 			return answer, err
 		}
-		if !a.attended {
+		if !a.interactive {
 			return answer, asFailure(ctx, err).withHint("--secret %s=FILE, where - is stdin", missing.Secrets[0])
 		}
 		for _, name := range missing.Secrets {
-			value, err := a.hidden(ctx, fmt.Sprintf("%s [not shown] ", oneLine(name)), "nothing was sent")
+			value, err := a.promptSecret(ctx, fmt.Sprintf("%s [not shown] ", oneLine(name)), "nothing was sent")
 			if err != nil {
 				return answer, err
 			}
 			if value == "" {
-				return answer, &failure{exit: exitFailed, code: "not_confirmed", message: "nothing was sent: " + oneLine(name) + " is empty"}
+				return answer, &failure{exitCode: exitFailed, code: "not_confirmed", message: "nothing was sent: " + oneLine(name) + " is empty"}
 			}
-			secrets[name] = any(value).(V) // a text, or any value
+			secrets[name] = any(value).(V) // V is string or any
 		}
 	}
 }
 
-// hidden is question for what must not be seen.
-func (a *app) hidden(ctx context.Context, text, unsent string) (string, error) {
-	if !terminal(a.stdin) {
-		return a.question(ctx, text, unsent)
+// promptSecret is like prompt, but does not echo the input.
+func (a *app) promptSecret(ctx context.Context, text, abortMessage string) (string, error) {
+	if !isTerminal(a.stdin) {
+		return a.prompt(ctx, text, abortMessage)
 	}
 	fd := int(a.stdin.(*os.File).Fd())
-	if shown, err := term.GetState(fd); err == nil {
-		defer func() { _ = term.Restore(fd, shown) }() // a signal may end the question in the middle
+	if state, err := term.GetState(fd); err == nil {
+		defer func() { _ = term.Restore(fd, state) }() // restore echo even if a signal interrupts the prompt
 	}
 	defer fmt.Fprintln(a.stderr)
-	return a.asked(ctx, text, unsent, func() (string, error) {
+	return a.promptWithReader(ctx, text, abortMessage, func() (string, error) {
 		p, err := term.ReadPassword(fd)
 		return string(p), err
 	})

@@ -2,5 +2,5 @@
 
 package main
 
-// slower is by how much the race detector stretches time and memory.
-const slower = 10
+// raceOverhead scales time and memory limits for the race detector.
+const raceOverhead = 10

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/term"
 )
 
-// terminal reports whether w is a terminal.
-func terminal(w any) bool {
+// isTerminal reports whether w is a isTerminal.
+func isTerminal(w any) bool {
 	f, ok := w.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
@@ -32,45 +32,46 @@ func (a *app) printJSON(v any) error {
 	return enc.Encode(v)
 }
 
-// show prints v as JSON where that is asked for, else text prints it for people.
-func show[T any](a *app, v T, text func(T)) error {
+// printResult prints v as JSON with -o json, and calls printText otherwise.
+func printResult[T any](a *app, v T, printText func(T)) error {
 	if a.output == "json" {
 		return a.printJSON(v)
 	}
-	text(v)
+	printText(v)
 	return nil
 }
 
-// showDone says that a command to a run or an environment was carried out.
-func (a *app) showDone(kind, name string, answer events.Answer, text string) error {
-	return show(a, map[string]any{kind: name, "record": answer.Record, "status": answer.Status}, func(map[string]any) {
+// printConfirmation reports that a command on a run, environment or artifact
+// succeeded.
+func (a *app) printConfirmation(kind, name string, answer events.Answer, text string) error {
+	return printResult(a, map[string]any{kind: name, "record": answer.Record, "status": answer.Status}, func(map[string]any) {
 		fmt.Fprintf(a.stdout, "%s (record %d)\n", oneLine(text), answer.Record)
 	})
 }
 
-// nonNil gives a list that is [] in JSON where it is empty, and not null.
+// nonNil returns a copy of list that encodes as [] rather than null when empty.
 func nonNil[T any](list []T) []T { return append([]T{}, list...) }
 
-// printLine writes v to stdout as one line of JSON.
-func (a *app) printLine(v any) error {
+// printJSONLine writes v to stdout as one line of JSON.
+func (a *app) printJSONLine(v any) error {
 	enc := json.NewEncoder(a.stdout)
 	enc.SetEscapeHTML(false)
 	return enc.Encode(v)
 }
 
-// colours reports whether text on w may carry colour.
-func colours(w io.Writer) bool { return terminal(w) && wantsColour() }
+// useColor reports whether output to w should be colored.
+func useColor(w io.Writer) bool { return isTerminal(w) && envAllowsColor() }
 
-// wantsColour reports whether a terminal's user wants colour.
-func wantsColour() bool { return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" }
+// envAllowsColor reports whether NO_COLOR and TERM permit color.
+func envAllowsColor() bool { return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" }
 
-// paint colours an outcome or a status for w.
-func paint(w io.Writer, word, text string) string {
-	if !colours(w) {
+// colorize returns text in the color of status, if w supports color.
+func colorize(w io.Writer, status, text string) string {
+	if !useColor(w) {
 		return text
 	}
 	code := ""
-	switch word {
+	switch status {
 	case events.Succeeded, "approved", "created", "ok":
 		code = "32"
 	case events.Failed, events.TimedOut, events.Inconclusive, events.Rejected, events.Expired, "refused", "problem":
@@ -85,30 +86,30 @@ func paint(w io.Writer, word, text string) string {
 	return "\x1b[" + code + "m" + text + "\x1b[0m"
 }
 
-// table lines up columns as kubectl does: upper-case heads, two spaces
-// between, nothing after the last.
+// table aligns columns as kubectl does, with uppercase headers, two spaces between
+// columns and no trailing space.
 type table struct {
-	head []string
-	rows [][]string
+	header []string
+	rows   [][]string
 }
 
-func (t *table) add(cells ...string) {
+func (t *table) addRow(cells ...string) {
 	for i := range cells {
 		cells[i] = oneLine(cells[i])
 	}
 	t.rows = append(t.rows, cells)
 }
 
-// print writes the table, each line after indent. A cell that is an outcome
-// or a status gets its colour on a terminal.
+// print writes the table with each line prefixed by indent. On a terminal, cells
+// that contain an outcome or status are colored.
 func (t *table) print(w io.Writer, indent string) {
-	widths := make([]int, len(t.head))
-	for _, row := range slices.Concat([][]string{t.head}, t.rows) {
+	widths := make([]int, len(t.header))
+	for _, row := range slices.Concat([][]string{t.header}, t.rows) {
 		for i, cell := range row {
 			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
 		}
 	}
-	for n, row := range slices.Concat([][]string{t.head}, t.rows) {
+	for n, row := range slices.Concat([][]string{t.header}, t.rows) {
 		var b strings.Builder
 		for i, cell := range row {
 			text := cell
@@ -116,7 +117,7 @@ func (t *table) print(w io.Writer, indent string) {
 				text += strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell)+2)
 			}
 			if n > 0 {
-				text = paint(w, cell, text)
+				text = colorize(w, cell, text)
 			}
 			b.WriteString(text)
 		}
@@ -124,17 +125,17 @@ func (t *table) print(w io.Writer, indent string) {
 	}
 }
 
-// printUnder prints a table that has rows, indented, under a title.
-func (t *table) printUnder(w io.Writer, title string) {
+// printSection prints the table, indented, under a title. It prints nothing if there
+// are no rows.
+func (t *table) printSection(w io.Writer, title string) {
 	if len(t.rows) > 0 {
 		fmt.Fprintln(w, "\n"+title)
 		t.print(w, "  ")
 	}
 }
 
-// fields prints "name: value" lines with the values lined up; empty values
-// are left out.
-func fields(w io.Writer, indent string, pairs ...string) {
+// printFields prints "name: value" lines with aligned values, omitting empty ones.
+func printFields(w io.Writer, indent string, pairs ...string) {
 	width := 0
 	for i := 0; i < len(pairs); i += 2 {
 		if pairs[i+1] != "" {
@@ -148,15 +149,15 @@ func fields(w io.Writer, indent string, pairs ...string) {
 	}
 }
 
-// clean takes out of text that others wrote what a terminal would obey
-// instead of show: control characters other than line feed and tab, and
-// characters that turn the direction of writing.
-func clean(s string) string {
+// stripControlChars makes untrusted text safe for a terminal. It removes escape
+// sequences, bidirectional controls, and control characters other than newline and
+// tab.
+func stripControlChars(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '\n' || r == '\t' {
 			return r
 		}
-		if unicode.In(r, unicode.Zl, unicode.Zp) { // some terminals begin a line there
+		if unicode.In(r, unicode.Zl, unicode.Zp) { // some terminals treat these as line breaks
 			return ' '
 		}
 		if unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) || r == utf8.RuneError {
@@ -166,9 +167,9 @@ func clean(s string) string {
 	}, proc.Plain(s))
 }
 
-// overwritten is what a terminal still shows of the output of a program that
-// writes over its own lines, as progress bars do.
-func overwritten(s string) string {
+// applyCarriageReturns returns the text that stays visible after a program
+// overwrites its own lines, as progress bars do.
+func applyCarriageReturns(s string) string {
 	if !strings.Contains(s, "\r") {
 		return s
 	}
@@ -180,16 +181,17 @@ func overwritten(s string) string {
 	return strings.Join(lines, "\n")
 }
 
-// oneLine is clean with line ends shown as spaces.
+// oneLine strips control characters from s and replaces newlines and tabs with
+// spaces.
 func oneLine(s string) string {
-	return strings.TrimSpace(strings.NewReplacer("\r\n", " ", "\n", " ", "\t", " ").Replace(clean(s)))
+	return strings.TrimSpace(strings.NewReplacer("\r\n", " ", "\n", " ", "\t", " ").Replace(stripControlChars(s)))
 }
 
-var plainWord = regexp.MustCompile(`^[A-Za-z0-9_@%+=:,./~-]+$`)
+var shellSafePattern = regexp.MustCompile(`^[A-Za-z0-9_@%+=:,./~-]+$`)
 
-// shellWord is a text as a word of a command line that can be pasted.
-func shellWord(s string) string {
-	if plainWord.MatchString(s) {
+// shellQuote quotes s, if necessary, so that it can be pasted as one shell argument.
+func shellQuote(s string) string {
+	if shellSafePattern.MatchString(s) {
 		return s
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
@@ -200,11 +202,11 @@ func isObject(v any) bool {
 	return ok
 }
 
-// stamp is how a moment is written everywhere: UTC, to the second.
-func stamp(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05Z") }
+// formatTime formats t in UTC, to the second.
+func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05Z") }
 
-// short is a duration to two figures that matter: "3m12s", "5h2m", "12d".
-func short(d time.Duration) string {
+// formatDuration formats d with at most two units: "3m12s", "5h2m", "12d".
+func formatDuration(d time.Duration) string {
 	switch d = max(d, 0); {
 	case d < time.Second:
 		return fmt.Sprintf("%dms", d.Milliseconds())
@@ -213,15 +215,15 @@ func short(d time.Duration) string {
 	case d < time.Minute:
 		return fmt.Sprintf("%ds", int(d.Seconds()))
 	case d < time.Hour:
-		return trimZero(fmt.Sprintf("%dm%ds", int(d.Minutes()), int(d.Seconds())%60), "0s")
+		return trimZeroUnit(fmt.Sprintf("%dm%ds", int(d.Minutes()), int(d.Seconds())%60), "0s")
 	case d < 48*time.Hour:
-		return trimZero(fmt.Sprintf("%dh%dm", int(d.Hours()), int(d.Minutes())%60), "0m")
+		return trimZeroUnit(fmt.Sprintf("%dh%dm", int(d.Hours()), int(d.Minutes())%60), "0m")
 	}
 	return fmt.Sprintf("%dd", int(d.Hours())/24)
 }
 
-// trimZero drops a smaller unit that is exactly zero: "5m0s" is "5m".
-func trimZero(s, zero string) string {
+// trimZeroUnit drops a trailing unit that is exactly zero: "5m0s" becomes "5m".
+func trimZeroUnit(s, zero string) string {
 	head, ok := strings.CutSuffix(s, zero)
 	if ok && head != "" && (head[len(head)-1] < '0' || head[len(head)-1] > '9') {
 		return head
@@ -229,27 +231,28 @@ func trimZero(s, zero string) string {
 	return s
 }
 
-// digest shortens "sha256:<64 hex>", also of an image, to what people compare.
-func digest(s string) string { return events.ShortArtifact(s) }
+// shortDigest abbreviates a SHA-256 shortDigest, including one in an image reference.
+func shortDigest(s string) string { return events.ShortArtifact(s) }
 
-// value is brief with digests shortened.
-func value(v any) string {
+// formatCompactValue is like formatValueSummary, but also abbreviates digests.
+func formatCompactValue(v any) string {
 	if s, ok := v.(string); ok {
-		v = digest(s)
+		v = shortDigest(s)
 	}
-	return brief(v)
+	return formatValueSummary(v)
 }
 
-// brief is a value on one line; of a list of objects only the length is said.
-func brief(v any) string {
+// formatValueSummary formats v on one line. A list of objects is shown as its
+// length.
+func formatValueSummary(v any) string {
 	if items, ok := v.([]any); ok && slices.ContainsFunc(items, isObject) {
-		return "(" + count(len(items), "item") + ")"
+		return "(" + formatCount(len(items), "item") + ")"
 	}
-	return whole(v)
+	return formatFullValue(v)
 }
 
-// whole is a value on one line with nothing left out.
-func whole(v any) string {
+// formatFullValue formats all of v on one line.
+func formatFullValue(v any) string {
 	switch x := v.(type) {
 	case string:
 		return oneLine(x)
@@ -263,38 +266,38 @@ func whole(v any) string {
 	return oneLine(string(p))
 }
 
-// values is "a=1 b.c=2", as pairs gives them, each value cut at a width that
-// fits a line. Empty texts are left out.
-func values(m map[string]any) string {
+// formatKeyValues formats m as "a=1 b.c=2", truncating long formatKeyValues and omitting
+// empty strings.
+func formatKeyValues(m map[string]any) string {
 	var parts []string
-	named := pairs("", m, value)
+	named := flattenToPairs("", m, formatCompactValue)
 	for i := 0; i < len(named); i += 2 {
 		v := named[i+1]
 		if v == "" {
 			continue
 		}
-		parts = append(parts, named[i]+"="+cut(v, 48))
+		parts = append(parts, named[i]+"="+truncate(v, 48))
 	}
 	return strings.Join(parts, " ")
 }
 
-// pairs is m as names and values in turn, by name; one names a single value.
-// What an object holds stands under its path ("scan.critical"), as rules name it.
-func pairs(prefix string, m map[string]any, one func(any) string) []string {
+// flattenToPairs returns m as alternating names and formatted values, sorted by
+// name. Nested fields use dotted paths ("scan.critical"), as in rules.
+func flattenToPairs(prefix string, m map[string]any, format func(any) string) []string {
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		name, v := prefix+k, m[k]
 		if object, ok := v.(map[string]any); ok && len(object) > 0 {
-			out = append(out, pairs(name+".", object, one)...)
+			out = append(out, flattenToPairs(name+".", object, format)...)
 			continue
 		}
-		out = append(out, name, one(v))
+		out = append(out, name, format(v))
 	}
 	return out
 }
 
-// cut shortens a text to a number of characters.
-func cut(s string, n int) string {
+// truncate shortens s to at most n characters, ending with an ellipsis.
+func truncate(s string, n int) string {
 	if r := []rune(s); len(r) > n {
 		return string(r[:max(n-1, 0)]) + "…"
 	}

@@ -12,10 +12,10 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// requestTimeout is how long one request may take where --timeout is not given.
-const requestTimeout = 15 * time.Second
+// defaultRequestTimeout is the timeout for one request if --timeout is not set.
+const defaultRequestTimeout = 15 * time.Second
 
-// connect finds the credential and connects, once for all requests of a command.
+// connect finds the credential and connects to the server, unless already connected.
 func (a *app) connect(ctx context.Context) error {
 	if a.conn != nil {
 		return nil
@@ -24,7 +24,7 @@ func (a *app) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	limited, cancel := a.within(ctx)
+	limited, cancel := a.withRequestTimeout(ctx)
 	defer cancel()
 	conn, err := bus.Connect(limited, cred)
 	if err != nil {
@@ -40,58 +40,62 @@ func (a *app) disconnect() {
 	}
 }
 
-func connectFailure(err error, from place) error {
-	f := &failure{exit: exitFailed, code: "unreachable", message: clean(err.Error())}
-	ended := from.server != nil && from.server.Ended != nil // another server may have its address since
+func connectFailure(err error, from credentialLocation) error {
+	f := &failure{exitCode: exitFailed, code: "unreachable", message: stripControlChars(err.Error())}
+	ended := from.server != nil && from.server.Ended != nil // another server may be using its address now
 	switch {
 	case from.server != nil && bus.Unreachable(err) || ended && bus.NotAccepted(err):
-		f.message = "the server with its data in " + from.server.data() + " does not run: " + f.message
-		return f.withHint("start it again: %s\nuse another one: --data DIR", from.server.again())
-	case bus.NotAccepted(err) && from.from == byLogin:
-		f.exit, f.code = exitDenied, events.CodeDenied
+		f.message = "the server with its data in " + from.server.dataDir() + " does not run: " + f.message
+		return f.withHint("start it again: %s\nuse another one: --data DIR", from.server.startCommand())
+	case bus.NotAccepted(err) && from.source == sourceLogin:
+		f.exitCode, f.code = exitDenied, events.CodeDenied
 		return f.withHint("your login may have ended; sign in again: penstock login")
 	case bus.NotAccepted(err):
-		f.exit, f.code = exitDenied, events.CodeDenied
-		return f.withHint("the credential is %s (from %s)", from.path, from.from)
+		f.exitCode, f.code = exitDenied, events.CodeDenied
+		return f.withHint("the credential is %s (from %s)", from.path, from.source)
 	case bus.Unreachable(err):
-		return f.withHint("start it: penstock server\nthe credential is %s (from %s)", from.path, from.from)
+		return f.withHint("start it: penstock server\nthe credential is %s (from %s)", from.path, from.source)
 	}
 	return f
 }
 
-var errNoAnswer = errors.New("gave up")
+var errRequestTimeout = errors.New("gave up")
 
-// gaveUp is the cause of a context of one request that took longer than limit.
-func gaveUp(limit time.Duration) error { return fmt.Errorf("%w after %s", errNoAnswer, short(limit)) }
-
-func (a *app) limit() time.Duration { return cmp.Or(max(a.timeout, 0), requestTimeout) }
-
-// patience is the limit of a request that the server works on for as long as it
-// takes. It carries out a repeat of the request only once.
-func (a *app) patience() time.Duration { return cmp.Or(a.timeout, 10*time.Minute) }
-
-// within gives a context for one request.
-func (a *app) within(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, a.limit(), gaveUp(a.limit()))
+// newTimeoutError returns the context cause for a request that exceeded limit.
+func newTimeoutError(limit time.Duration) error {
+	return fmt.Errorf("%w after %s", errRequestTimeout, formatDuration(limit))
 }
 
-// ask sends one request and reads the result into result, which may be nil.
-// Its error is a *failure.
-func (a *app) ask(ctx context.Context, verb string, request, result any) (events.Answer, error) {
-	return a.askFor(ctx, a.limit(), verb, request, result)
+func (a *app) timeoutPerRequest() time.Duration {
+	return cmp.Or(max(a.timeout, 0), defaultRequestTimeout)
 }
 
-// askFor is ask with a limit of its own: for requests that the engine holds
-// until there is something to tell.
-func (a *app) askFor(ctx context.Context, limit time.Duration, verb string, request, result any) (events.Answer, error) {
+// longRequestTimeout returns the timeout for a long-running request. The server
+// deduplicates retries of such a request.
+func (a *app) longRequestTimeout() time.Duration { return cmp.Or(a.timeout, 10*time.Minute) }
+
+// withRequestTimeout returns a context with the timeout for one request.
+func (a *app) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, a.timeoutPerRequest(), newTimeoutError(a.timeoutPerRequest()))
+}
+
+// sendRequest sends one request and decodes the response into result, which may be
+// nil. Its error is a *failure.
+func (a *app) sendRequest(ctx context.Context, verb string, request, result any) (events.Answer, error) {
+	return a.sendRequestWithTimeout(ctx, a.timeoutPerRequest(), verb, request, result)
+}
+
+// sendRequestWithTimeout is like sendRequest with a custom timeout, for long polls
+// and slow requests.
+func (a *app) sendRequestWithTimeout(ctx context.Context, timeout time.Duration, verb string, request, result any) (events.Answer, error) {
 	if err := a.connect(ctx); err != nil {
 		return events.Answer{}, err
 	}
-	limited, cancel := context.WithTimeoutCause(ctx, limit, gaveUp(limit))
+	limited, cancel := context.WithTimeoutCause(ctx, timeout, newTimeoutError(timeout))
 	defer cancel()
 	answer, err := a.conn.Request(limited, verb, request, result)
 	if answer.CredentialEnds != nil {
-		a.ending = &events.EndingCredential{Kind: a.cred.Kind, Name: a.cred.Name, ExpiresAt: *answer.CredentialEnds}
+		a.expiringCredential = &events.EndingCredential{Kind: a.cred.Kind, Name: a.cred.Name, ExpiresAt: *answer.CredentialEnds}
 	}
 	if err != nil {
 		return answer, asFailure(ctx, err)
@@ -99,31 +103,31 @@ func (a *app) askFor(ctx context.Context, limit time.Duration, verb string, requ
 	return answer, nil
 }
 
-// fetch is ask for a result of its own.
+// fetch sends one request and returns its decoded result.
 func fetch[T any](ctx context.Context, a *app, verb string, request any) (result T, err error) {
-	_, err = a.ask(ctx, verb, request, &result)
+	_, err = a.sendRequest(ctx, verb, request, &result)
 	return result, err
 }
 
-// report sends one request and shows the result: as JSON, or to people by text.
-func report[T any](ctx context.Context, a *app, verb string, request any, text func(T)) error {
+// fetchAndPrint sends one request and prints the result as JSON or with printText.
+func fetchAndPrint[T any](ctx context.Context, a *app, verb string, request any, printText func(T)) error {
 	result, err := fetch[T](ctx, a, verb, request)
 	if err != nil {
 		return err
 	}
-	return show(a, result, text)
+	return printResult(a, result, printText)
 }
 
-// commandID identifies a command of a person for ever, so that a repeat of
-// the request is recognised. Version 7 sorts by time.
-func commandID() string { return uuid.Must(uuid.NewV7()).String() }
+// newCommandID returns a unique ID that lets the server detect a retry of the same
+// command. Version 7 UUIDs sort by time.
+func newCommandID() string { return uuid.Must(uuid.NewV7()).String() }
 
-// follow gives a context for a command that follows something: it ends only
-// with the caller's, or when --timeout has passed.
-func (a *app) follow(ctx context.Context) (context.Context, context.CancelFunc) {
+// withFollowTimeout returns a context for a streaming command. It has a deadline
+// only if --timeout is set.
+func (a *app) withFollowTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if a.timeout <= 0 {
 		return context.WithCancel(ctx)
 	}
-	return context.WithTimeoutCause(ctx, a.timeout, &failure{exit: exitTimeout, code: "timeout",
-		message: "--timeout " + short(a.timeout) + " has passed"})
+	return context.WithTimeoutCause(ctx, a.timeout, &failure{exitCode: exitTimeout, code: "timeout",
+		message: "--timeout " + formatDuration(a.timeout) + " has passed"})
 }

@@ -20,12 +20,12 @@ been reviewed.`,
 			all := events.Reviews{Reviews: []events.ReviewView{}}
 			for q := (events.ListReviews{}); ; {
 				var page events.Reviews
-				if _, err := a.ask(cmd.Context(), events.VerbReviews, q, &page); err != nil {
+				if _, err := a.sendRequest(cmd.Context(), events.VerbReviews, q, &page); err != nil {
 					return err
 				}
 				all.Reviews = append(all.Reviews, page.Reviews...)
 				if q.Cursor = page.Next; q.Cursor == "" {
-					return show(a, all, a.printReviews)
+					return printResult(a, all, a.printReviews)
 				}
 			}
 		},
@@ -34,15 +34,15 @@ been reviewed.`,
 
 func (a *app) printReviews(list events.Reviews) {
 	if len(list.Reviews) == 0 {
-		a.note("no break-glass access needs a review")
+		a.printNote("no break-glass access needs a review")
 		return
 	}
-	t := table{head: []string{"RUN", "ENVIRONMENT", "USED BY", "AT", "REVIEW BY", "REASON", "TITLE"}}
+	t := table{header: []string{"RUN", "ENVIRONMENT", "USED BY", "AT", "REVIEW BY", "REASON", "TITLE"}}
 	for _, r := range list.Reviews {
-		t.add(r.Run, r.Environment, r.By, stamp(r.At), a.moment(r.ReviewBy, "left"), r.Reason, r.Title)
+		t.addRow(r.Run, r.Environment, r.By, formatTime(r.At), a.formatRelativeTime(r.ReviewBy, "left"), r.Reason, r.Title)
 	}
 	t.print(a.stdout, "")
-	a.note("hint: penstock why RUN, then penstock review RUN --comment TEXT")
+	a.printNote("hint: penstock why RUN, then penstock review RUN --comment TEXT")
 }
 
 func (a *app) reviewCommand() *cobra.Command {
@@ -59,12 +59,12 @@ permanently.`,
 			if strings.TrimSpace(r.Comment) == "" {
 				return usagef("penstock review needs a comment").withHint("%s", cmd.UseLine())
 			}
-			r.ID, r.Run = commandID(), arg[0]
-			answer, err := a.ask(cmd.Context(), events.VerbReview, r, nil)
+			r.ID, r.Run = newCommandID(), arg[0]
+			answer, err := a.sendRequest(cmd.Context(), events.VerbReview, r, nil)
 			if err != nil {
 				return err
 			}
-			return a.showDone("run", r.Run, answer, "reviewed the break-glass access of "+r.Run)
+			return a.printConfirmation("run", r.Run, answer, "reviewed the break-glass access of "+r.Run)
 		},
 	}
 	cmd.Flags().StringVarP(&r.Comment, "comment", "m", "", "`TEXT` for the record")
@@ -72,23 +72,23 @@ permanently.`,
 	return cmd
 }
 
-// printGlass tells of broken glass, and who has reviewed it.
-func (a *app) printGlass(list []events.GlassView) {
+// printOverrides prints each emergency override and its review status.
+func (a *app) printOverrides(list []events.GlassView) {
 	if len(list) > 0 {
 		fmt.Fprintln(a.stdout)
 	}
 	for _, g := range list {
-		fmt.Fprintln(a.stdout, oneLine(fmt.Sprintf("%s used break-glass access to %s at %s: %s", g.By, g.Environment, stamp(g.At), g.Reason)))
-		fmt.Fprintln(a.stdout, "  "+a.reviewText(g))
+		fmt.Fprintln(a.stdout, oneLine(fmt.Sprintf("%s used break-glass access to %s at %s: %s", g.By, g.Environment, formatTime(g.At), g.Reason)))
+		fmt.Fprintln(a.stdout, "  "+a.formatReviewStatus(g))
 	}
 }
 
-func (a *app) reviewText(g events.GlassView) string {
+func (a *app) formatReviewStatus(g events.GlassView) string {
 	switch {
 	case g.ReviewedAt != nil:
-		return paint(a.stdout, "ok", oneLine(fmt.Sprintf("reviewed by %s at %s: %s", g.ReviewedBy, stamp(*g.ReviewedAt), g.Comment)))
+		return colorize(a.stdout, "ok", oneLine(fmt.Sprintf("reviewed by %s at %s: %s", g.ReviewedBy, formatTime(*g.ReviewedAt), g.Comment)))
 	case g.ReviewBy != nil:
-		return paint(a.stdout, "waiting", "nobody has reviewed it; due "+a.moment(g.ReviewBy, "left"))
+		return colorize(a.stdout, "waiting", "nobody has reviewed it; due "+a.formatRelativeTime(g.ReviewBy, "left"))
 	}
-	return paint(a.stdout, "waiting", "nobody has reviewed it")
+	return colorize(a.stdout, "waiting", "nobody has reviewed it")
 }

@@ -6,47 +6,48 @@ import (
 	"testing"
 )
 
-// typed are commands, in the order in which some principals type them. All are about
-// shop-release or where it ends.
-var typed = []struct {
+// cliPermissionCases are CLI commands, in the order that each caller runs them. All
+// refer to shop-release or its last environment.
+var cliPermissionCases = []struct {
 	command, state string
-	may            func(*asker, thing) bool
+	may            func(*testCaller, resource) bool
 }{
-	{"get RUN", "waiting", reads},
-	{"why RUN", "waiting", reads},
-	{"approve RUN --yes", "waiting", approves},
-	{"pause RUN", "waiting", action("run.pause")},
-	{"resume RUN", "waiting", action("run.pause")},
-	{"cancel RUN", "waiting", action("run.cancel")},
-	{"retry RUN", "ended", action("run.retry")},
-	{"run shop-release", "", action("run.start")},
-	{"environments hold shop-production --reason drill", "", holds},
-	{"environments unhold shop-production", "", holds},
-	{"audit log", "", everyRun},
-	{"auth list", "", administers},
+	{"get RUN", "waiting", canReadRun},
+	{"why RUN", "waiting", canReadRun},
+	{"approve RUN --yes", "waiting", canApprove},
+	{"pause RUN", "waiting", requiresAction("run.pause")},
+	{"resume RUN", "waiting", requiresAction("run.pause")},
+	{"cancel RUN", "waiting", requiresAction("run.cancel")},
+	{"retry RUN", "ended", requiresAction("run.retry")},
+	{"run shop-release", "", requiresAction("run.start")},
+	{"environments hold shop-production --reason drill", "", canHoldShopProduction},
+	{"environments unhold shop-production", "", canHoldShopProduction},
+	{"audit log", "", canReadAllRuns},
+	{"auth list", "", isAdmin},
 }
 
-// typists are who types them.
-var typists = []string{"admin", "auditor", "builder", "canceller", "gone", "pager", "platform", "releaser", "shop-owner", "starter", "stranger"}
+// cliCallers are the principals that run cliPermissionCases.
+var cliCallers = []string{"admin", "auditor", "builder", "canceller", "gone", "pager", "platform", "releaser", "shop-owner", "starter", "stranger"}
 
-func holds(p *asker, _ thing) bool {
-	return action("environment.hold")(p, thing{environment: "shop-production"})
+func canHoldShopProduction(p *testCaller, _ resource) bool {
+	return requiresAction("environment.hold")(p, resource{environment: "shop-production"})
 }
 
-func everyRun(p *asker, _ thing) bool { return action("run.read")(p, thing{}) }
+func canReadAllRuns(p *testCaller, _ resource) bool { return requiresAction("run.read")(p, resource{}) }
 
-// types types every command: the exit code is 0, or 4 for who may not.
-func (p *asker) types(t *testing.T) {
-	about := thing{workflow: "shop-release", enters: subjects["shop-release"]}
+// checkCLIPermissions runs every command and expects exit code 0 if the caller is
+// allowed, and 4 otherwise.
+func (p *testCaller) checkCLIPermissions(t *testing.T) {
+	about := resource{workflow: "shop-release", enters: testWorkflows["shop-release"]}
 	clear(p.runs)
-	for _, c := range typed {
+	for _, c := range cliPermissionCases {
 		want := 4
 		if c.may(p, about) {
 			want = 0
 		}
 		var out, stderr bytes.Buffer
 		a := newApp(strings.NewReader(""), &out, &stderr)
-		args := append(strings.Fields(p.fill(c.command, request{run: c.state}, about)), "--credential", p.file)
+		args := append(strings.Fields(p.expandPlaceholders(c.command, apiRequest{runState: c.state}, about)), "--credential", p.credentialFile)
 		if code := a.execute(t.Context(), args); code != want {
 			t.Errorf("%s: penstock %s: exit code %d, the pages say %d\n%s", p.name, c.command, code, want, &stderr)
 		}

@@ -20,24 +20,24 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// house is a real server with definitions for the test.
-type house struct {
+// rolesServer is a real server with the definitions for the permission tests.
+type rolesServer struct {
 	t       *testing.T
 	dir     string
 	admin   *bus.Conn
-	digest  map[string]string          // of an artifact, by the workflow that has stored it
-	changed map[string]string          // a new text of each workflow, as JSON has texts
+	digest  map[string]string          // artifact digest, by the workflow that stored it
+	changed map[string]string          // a modified definition of each workflow, JSON-escaped
 	built   time.Time                  // when everything was deployed
-	glass   map[string]*events.RunView // runs for which glass was broken, by what became of that
+	glass   map[string]*events.RunView // runs with an emergency override, by review status
 }
 
 type object = map[string]any
 
-// definitionsOf writes the definitions: a role and its lines for each principal,
-// and workflows that wait for an approval that nobody can complete, unless an
-// input lets them go on.
-func definitionsOf() string {
-	roles, permissions := object{}, []line{}
+// rolesTestDefinitions returns the definitions for the test: a role with permissions
+// for each principal, and workflows that wait for an approval that no one can
+// complete unless an input skips it.
+func rolesTestDefinitions() string {
+	roles, permissions := object{}, []permission{}
 	for name, lines := range principals {
 		roles[name] = object{"users": []string{name}}
 		for _, l := range lines {
@@ -49,8 +49,8 @@ func definitionsOf() string {
 	docs := []object{{"kind": "Roles", "metadata": object{"name": "people"}, "spec": object{"roles": roles, "permissions": permissions}}}
 	docs = append(docs, object{"kind": "Flag", "metadata": object{"name": "banner"}})
 	environments := map[string]bool{}
-	for name, enters := range subjects {
-		docs = append(docs, workflowOf(name, "text of "+name))
+	for name, enters := range testWorkflows {
+		docs = append(docs, workflowDocument(name, "text of "+name))
 		for _, place := range enters {
 			environments[place] = true
 		}
@@ -60,21 +60,21 @@ func definitionsOf() string {
 		if name == "payroll-production" {
 			spec["breakGlass"] = object{"roles": []string{"breaker"}}
 		}
-		docs = append(docs, object{"kind": "Environment", "metadata": object{"name": name, "labels": labels[name]}, "spec": spec})
+		docs = append(docs, object{"kind": "Environment", "metadata": object{"name": name, "labels": environmentLabels[name]}, "spec": spec})
 	}
 	var text strings.Builder
 	for _, doc := range docs {
-		fmt.Fprintf(&text, "---\n%s\n", written(doc))
+		fmt.Fprintf(&text, "---\n%s\n", encodeDocument(doc))
 	}
 	return text.String()
 }
 
-// workflowOf is one of the subjects.
-func workflowOf(name, description string) object {
+// workflowDocument returns the definition of one of testWorkflows.
+func workflowDocument(name, description string) object {
 	approval := object{"rule": "approvals.size() > 99", "reject": "rejections.size() > 99", "auto": "inputs.go", "expires": "24h"}
 	states := object{"approve": object{"approval": approval, "next": "work", "onFail": "stopped"},
 		"done": object{"final": "succeeded"}, "stopped": object{"final": "failed"}}
-	at, enters := "work", subjects[name]
+	at, enters := "work", testWorkflows[name]
 	for i, place := range enters {
 		next := "done"
 		if i < len(enters)-1 {
@@ -93,34 +93,34 @@ func workflowOf(name, description string) object {
 		"inputs": object{"go": object{"type": "bool", "default": false}, "artifact": object{"type": "string", "default": "none"}}, "initial": "approve", "states": states}}
 }
 
-func written(doc object) string {
+func encodeDocument(doc object) string {
 	doc["apiVersion"] = "penstock/v1"
-	p, _ := json.Marshal(doc) // texts, numbers and lists always encode
+	p, _ := json.Marshal(doc) // strings, numbers and lists always encode
 	return string(p)
 }
 
-func newHouse(t *testing.T) *house {
-	h := &house{t: t, dir: t.TempDir(), digest: map[string]string{}, changed: map[string]string{}}
+func newRolesServer(t *testing.T) *rolesServer {
+	h := &rolesServer{t: t, dir: t.TempDir(), digest: map[string]string{}, changed: map[string]string{}}
 	running.Engine(t, engine.Options{Dir: filepath.Join(h.dir, "data"), Owned: true, Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", Sync: "lazy", Log: slog.New(slog.DiscardHandler)})
 	h.admin, _ = h.connect(filepath.Join(h.dir, "data", engine.AdminFile))
 	var applied events.Applied
-	h.ask(h.t, events.VerbApply, events.Apply{ID: "all", Files: []events.SourceFile{{Name: "all.yaml", Content: definitionsOf()}}}, &applied)
+	h.adminRequest(h.t, events.VerbApply, events.Apply{ID: "all", Files: []events.SourceFile{{Name: "all.yaml", Content: rolesTestDefinitions()}}}, &applied)
 	for _, d := range applied.Definitions {
 		if d.Change == "refused" {
 			t.Fatalf("%s %s: %s", d.Kind, d.Name, applied.Text)
 		}
 	}
-	h.deploy(t.Context())
+	h.deployAll(t.Context())
 	h.built = time.Now()
 	return h
 }
 
-// deploy has a run of each workflow deploy something that a worker has stored.
-func (h *house) deploy(ctx context.Context) {
-	conn, _ := h.connect(h.credential(bus.KindWorker, "worker"))
+// deployAll runs each workflow to deploy an artifact that a worker has stored.
+func (h *rolesServer) deployAll(ctx context.Context) {
+	conn, _ := h.connect(h.createCredential(bus.KindWorker, "worker"))
 	w, err := workers.New(workers.Options{Conn: workers.OnBus(conn), Log: slog.New(slog.DiscardHandler), Kinds: map[string]workers.Handler{
 		"deploy": workers.HandlerFunc(func(_ context.Context, job *workers.Job) events.Result {
-			if job.With["action"] == "stop" { // and it is there for who asks next
+			if job.With["action"] == "stop" { // fail, so that the deployment stays for the next caller
 				return events.Result{Outcome: events.Failed}
 			}
 			return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": job.With["artifact"], "url": "", "previous": "", "instances": 1, "durationMs": 1}}
@@ -133,19 +133,19 @@ func (h *house) deploy(ctx context.Context) {
 	go func() { over <- w.Run(ctx) }()
 	h.t.Cleanup(func() { stop(); <-over })
 	go conn.Answer(ctx, events.TopicDeployed, func([]byte) []byte { return []byte("{}") })
-	for _, name := range slices.Sorted(maps.Keys(subjects)) {
+	for _, name := range slices.Sorted(maps.Keys(testWorkflows)) {
 		digest, _, err := conn.Artifacts().Put(ctx, name, strings.NewReader("artifact of "+name))
 		if err != nil {
 			h.t.Fatal(err)
 		}
-		h.digest[name], h.changed[name] = digest, strings.Trim(strconv.Quote(written(workflowOf(name, "another text"))), `"`)
-		if got := penstock(h.t, "run", name, "--data", filepath.Join(h.dir, "data"), "--input", "go=true", "--input", "artifact="+digest, "--wait"); got.code != 0 {
+		h.digest[name], h.changed[name] = digest, strings.Trim(strconv.Quote(encodeDocument(workflowDocument(name, "another text"))), `"`)
+		if got := runCLI(h.t, "run", name, "--data", filepath.Join(h.dir, "data"), "--input", "go=true", "--input", "artifact="+digest, "--wait"); got.code != 0 {
 			h.t.Fatal(got.out, got.stderr)
 		}
 	}
 }
 
-func (h *house) connect(file string) (*bus.Conn, *bus.Credential) {
+func (h *rolesServer) connect(file string) (*bus.Conn, *bus.Credential) {
 	h.t.Helper()
 	cred, err := bus.ReadCredential(file)
 	if err != nil {
@@ -159,14 +159,14 @@ func (h *house) connect(file string) (*bus.Conn, *bus.Credential) {
 	return conn, cred
 }
 
-// gone is somebody who has left: the bus does not let in who shows a credential that
-// was revoked.
-func (h *house) gone() *asker {
+// newRevokedCaller returns a caller with a revoked credential and checks that the
+// bus rejects it.
+func (h *rolesServer) newRevokedCaller() *testCaller {
 	h.t.Helper()
-	p := &asker{name: "gone", house: h, file: h.credential(bus.KindUser, "gone")}
-	h.ask(h.t, events.VerbAuthRevoke, events.RevokePrincipal{Kind: bus.KindUser, Name: p.name}, nil)
+	p := &testCaller{name: "gone", server: h, credentialFile: h.createCredential(bus.KindUser, "gone")}
+	h.adminRequest(h.t, events.VerbAuthRevoke, events.RevokePrincipal{Kind: bus.KindUser, Name: p.name}, nil)
 	var err error
-	if p.cred, err = bus.ReadCredential(p.file); err != nil {
+	if p.cred, err = bus.ReadCredential(p.credentialFile); err != nil {
 		h.t.Fatal(err)
 	}
 	if conn, err := bus.Connect(h.t.Context(), p.cred); err == nil {
@@ -176,8 +176,9 @@ func (h *house) gone() *asker {
 	return p
 }
 
-// breakGlass has glass broken for two runs of payroll that somebody else has started.
-func (h *house) breakGlass(starter, breaker *bus.Conn) {
+// breakGlass starts two payroll runs as starter and applies an emergency override to
+// each as breaker.
+func (h *rolesServer) breakGlass(starter, breaker *bus.Conn) {
 	h.t.Helper()
 	h.glass = map[string]*events.RunView{}
 	for _, fate := range []string{"reviewed", "unreviewed"} {
@@ -192,19 +193,19 @@ func (h *house) breakGlass(starter, breaker *bus.Conn) {
 	}
 }
 
-// ask asks as the administrator.
-func (h *house) ask(t *testing.T, verb string, request, result any) {
+// adminRequest sends a request as the administrator.
+func (h *rolesServer) adminRequest(t *testing.T, verb string, request, result any) {
 	t.Helper()
 	if _, err := h.admin.Request(t.Context(), verb, request, result); err != nil {
 		t.Errorf("%s: %v", verb, err)
 	}
 }
 
-// credential makes one, and gives its file.
-func (h *house) credential(kind, name string) string {
+// createCredential creates a credential and returns its file.
+func (h *rolesServer) createCredential(kind, name string) string {
 	h.t.Helper()
 	var cred bus.Credential
-	h.ask(h.t, events.VerbAuthAdd, events.AddPrincipal{Kind: kind, Name: name}, &cred)
+	h.adminRequest(h.t, events.VerbAuthAdd, events.AddPrincipal{Kind: kind, Name: name}, &cred)
 	file := filepath.Join(h.dir, name+".json")
 	if err := cred.Write(file); err != nil {
 		h.t.Fatal(err)

@@ -2,12 +2,12 @@ package main
 
 import "slices"
 
-// The rules of docs/permissions.md, "Keys of Roles", as a reader takes them: written apart
-// from package workflows, so that a difference between the page and what the
-// server does shows in TestWhoMayDoWhat.
+// This file reimplements the Roles rules from docs/permissions.md independently of
+// package workflows, so that TestPermissions_MatchSpecification catches any
+// difference between the documentation and the server.
 
-// line is a line under permissions. A limit that is nil does not stand there.
-type line struct {
+// permission is one entry under permissions in Roles. A nil restriction is not set.
+type permission struct {
 	Roles        []string          `json:"roles"`
 	Allow        []string          `json:"allow"`
 	Workflows    []string          `json:"workflows,omitzero"`
@@ -16,18 +16,19 @@ type line struct {
 	Definitions  []string          `json:"definitions,omitzero"`
 }
 
-// thing is what a request is about.
-type thing struct {
-	workflow    string   // whose run it is, or that is brought
-	environment string   // that is held or freed
-	document    string   // that is brought: KIND/NAME
+// resource is the subject of a request.
+type resource struct {
+	workflow    string   // the run's workflow, or the workflow to apply
+	environment string   // the environment to hold or unlock
+	document    string   // the definition to apply, as KIND/NAME
 	enters      []string // environments that runs of the workflow can enter
 }
 
-// labels of the environments in the test.
-var labels = map[string]map[string]string{"shop-staging": {"team": "shop"}, "shop-production": {"team": "shop"}}
+// environmentLabels are the labels of the test environments.
+var environmentLabels = map[string]map[string]string{"shop-staging": {"team": "shop"}, "shop-production": {"team": "shop"}}
 
-// matchesAny reads patterns with a star at one end.
+// matchesAny reports whether name matches any pattern. A pattern may have a * at one
+// end.
 func matchesAny(patterns []string, name string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool {
 		n := len(p) - 1
@@ -43,9 +44,10 @@ func matchesAny(patterns []string, name string) bool {
 	})
 }
 
-// covers: a line without limits covers everything. A line with limits covers
-// what one of them names, where all limits that apply to it fit.
-func (l line) covers(t thing) bool {
+// covers reports whether the permission applies to t. An unrestricted permission
+// covers everything. Otherwise, some restriction must refer to t, and every
+// applicable restriction must match.
+func (l permission) covers(t resource) bool {
 	places := t.enters
 	if t.environment != "" {
 		places = []string{t.environment}
@@ -53,7 +55,7 @@ func (l line) covers(t thing) bool {
 	in := l.Environments != nil || l.Labels != nil
 	inside := !slices.ContainsFunc(places, func(place string) bool {
 		for name, value := range l.Labels {
-			if labels[place][name] != value {
+			if environmentLabels[place][name] != value {
 				return true
 			}
 		}
@@ -76,10 +78,10 @@ func (l line) covers(t thing) bool {
 	return named || !limited
 }
 
-// gives reports whether one of the lines allows an action. Without an owner, a
-// line that is limited to workflows alone is limited for runs only.
-func gives(lines []line, action string, t thing, owned bool) bool {
-	return slices.ContainsFunc(lines, func(l line) bool {
+// grantsAction reports whether any of the permissions allows an action. Without an
+// owner, a permission restricted only by workflow is restricted only for runs.
+func grantsAction(lines []permission, action string, t resource, owned bool) bool {
+	return slices.ContainsFunc(lines, func(l permission) bool {
 		if !slices.Contains(l.Allow, action) && !slices.Contains(l.Allow, "*") {
 			return false
 		}
@@ -88,94 +90,97 @@ func gives(lines []line, action string, t thing, owned bool) bool {
 	})
 }
 
-// reading are requests for what is read with runs and definitions. Where there is no
-// owner, everybody reads definitions and what the server is. Events have a test in
-// package service: to read them for everybody takes long. A list of runs is longer than
-// a page, since everybody has started some.
-var reading = []request{
-	{"run.list", `{"workflow":"WORKFLOW","limit":60}`, "GET /v1/runs?workflow=WORKFLOW&limit=60", "", "workflow", "waiting", "RUN", reads},
-	{"run.get", `{"run":"RUN"}`, "GET /v1/runs/RUN", "", "workflow", "waiting", "", reads},
-	{"run.why", `{"run":"RUN"}`, "GET /v1/runs/RUN/why", "", "workflow", "waiting", "", reads},
-	{"channel.preview", `{"channel":"none","run":"RUN"}`, "", "", "workflow", "waiting", "", reads},
-	{"run.records", `{"run":"RUN"}`, "GET /v1/runs/RUN/records", "", "workflow", "waiting", "", reads},
-	{"run.output", `{"run":"RUN"}`, "GET /v1/runs/RUN/output", "", "workflow", "waiting", "", reads},
-	{"run.eval", `{"run":"RUN","expression":"state"}`, "GET /v1/runs/RUN/eval?expression=state", "", "workflow", "waiting", "", reads},
-	{"run.verify", `{"run":"RUN"}`, "GET /v1/runs/RUN/verify", "", "workflow", "waiting", "", reads},
-	{"run.changes", `{"run":"RUN"}`, "GET /v1/runs/RUN/changes", "", "workflow", "waiting", "", reads},
-	{"workflow.drawing", `{"run":"RUN"}`, "GET /v1/runs/RUN/drawing", "", "workflow", "waiting", "", reads},
-	{"event.list", `{"run":"RUN","whole":true}`, "", "", "workflow", "waiting", "", reads},
-	{"run.reviews", `{}`, "GET /v1/reviews", "", "payroll", "unreviewed", "RUN", reads},
-	{"artifact.read", `{"digest":"DIGEST"}`, "", "", "workflow", "", "", fetches},
+// readRequests are the requests that read runs and definitions. Without an owner,
+// every user can read definitions and server information. Events are tested in
+// package service, because reading them for every caller is slow. The run list
+// exceeds one page, because every caller starts runs.
+var readRequests = []apiRequest{
+	{"run.list", `{"workflow":"WORKFLOW","limit":60}`, "GET /v1/runs?workflow=WORKFLOW&limit=60", "", "workflow", "waiting", "RUN", canReadRun},
+	{"run.get", `{"run":"RUN"}`, "GET /v1/runs/RUN", "", "workflow", "waiting", "", canReadRun},
+	{"run.why", `{"run":"RUN"}`, "GET /v1/runs/RUN/why", "", "workflow", "waiting", "", canReadRun},
+	{"channel.preview", `{"channel":"none","run":"RUN"}`, "", "", "workflow", "waiting", "", canReadRun},
+	{"run.records", `{"run":"RUN"}`, "GET /v1/runs/RUN/records", "", "workflow", "waiting", "", canReadRun},
+	{"run.output", `{"run":"RUN"}`, "GET /v1/runs/RUN/output", "", "workflow", "waiting", "", canReadRun},
+	{"run.eval", `{"run":"RUN","expression":"state"}`, "GET /v1/runs/RUN/eval?expression=state", "", "workflow", "waiting", "", canReadRun},
+	{"run.verify", `{"run":"RUN"}`, "GET /v1/runs/RUN/verify", "", "workflow", "waiting", "", canReadRun},
+	{"run.changes", `{"run":"RUN"}`, "GET /v1/runs/RUN/changes", "", "workflow", "waiting", "", canReadRun},
+	{"workflow.drawing", `{"run":"RUN"}`, "GET /v1/runs/RUN/drawing", "", "workflow", "waiting", "", canReadRun},
+	{"event.list", `{"run":"RUN","whole":true}`, "", "", "workflow", "waiting", "", canReadRun},
+	{"run.reviews", `{}`, "GET /v1/reviews", "", "payroll", "unreviewed", "RUN", canReadRun},
+	{"artifact.read", `{"digest":"DIGEST"}`, "", "", "workflow", "", "", canReadArtifact},
 
-	{"definition.show", `{"kind":"Workflow","name":"WORKFLOW"}`, "GET /v1/definitions/Workflow/WORKFLOW", "", "workflow", "", "MARK", readsDefinition},
-	{"definition.read", `{}`, "", "", "workflow", "", "MARK", unlessOwned(readsDefinition)},
-	{"workflow.drawing", `{"workflow":"WORKFLOW"}`, "GET /v1/workflows/WORKFLOW/drawing", "", "workflow", "", "", readsDefinition},
-	{"workflow.list", `{}`, "GET /v1/workflows", "", "workflow", "", `"name":"WORKFLOW"`, readsDefinition},
-	{"definition.list", `{}`, "GET /v1/definitions", "", "workflow", "", `"name":"WORKFLOW"`, unlessOwned(readsDefinition)},
-	{"definition.show", `{"kind":"Environment","name":"ENVIRONMENT"}`, "GET /v1/definitions/Environment/ENVIRONMENT", "", "environment", "", "config of ENVIRONMENT", configures},
-	{"definition.show", `{"kind":"Environment","name":"ENVIRONMENT"}`, "", "", "environment", "", `"name":"ENVIRONMENT"`, unlessOwned(anything)},
-	{"definition.read", `{}`, "", "", "environment", "", "config of ENVIRONMENT", unlessOwned(configures)},
-	{"definition.show", `{"kind":"Roles","name":"people"}`, "", "", "", "", "", readsRoles},
-	{"definition.read", `{}`, "", "", "", "", "stand-in", unlessOwned(readsRoles)},
+	{"definition.show", `{"kind":"Workflow","name":"WORKFLOW"}`, "GET /v1/definitions/Workflow/WORKFLOW", "", "workflow", "", "MARK", canReadWorkflow},
+	{"definition.read", `{}`, "", "", "workflow", "", "MARK", enforcedWithOwner(canReadWorkflow)},
+	{"workflow.drawing", `{"workflow":"WORKFLOW"}`, "GET /v1/workflows/WORKFLOW/drawing", "", "workflow", "", "", canReadWorkflow},
+	{"workflow.list", `{}`, "GET /v1/workflows", "", "workflow", "", `"name":"WORKFLOW"`, canReadWorkflow},
+	{"definition.list", `{}`, "GET /v1/definitions", "", "workflow", "", `"name":"WORKFLOW"`, enforcedWithOwner(canReadWorkflow)},
+	{"definition.show", `{"kind":"Environment","name":"ENVIRONMENT"}`, "GET /v1/definitions/Environment/ENVIRONMENT", "", "environment", "", "config of ENVIRONMENT", canReadEnvironmentConfig},
+	{"definition.show", `{"kind":"Environment","name":"ENVIRONMENT"}`, "", "", "environment", "", `"name":"ENVIRONMENT"`, enforcedWithOwner(hasAnyPermission)},
+	{"definition.read", `{}`, "", "", "environment", "", "config of ENVIRONMENT", enforcedWithOwner(canReadEnvironmentConfig)},
+	{"definition.show", `{"kind":"Roles","name":"people"}`, "", "", "", "", "", canReadRoles},
+	{"definition.read", `{}`, "", "", "", "", "stand-in", enforcedWithOwner(canReadRoles)},
 
-	{"environment.list", `{}`, "GET /v1/environments", "", "environment", "", "ENVIRONMENT", unlessOwned(anything)},
-	{"environment.compare", `{"environment":"ENVIRONMENT","with":"shop-staging"}`, "GET /v1/environments/ENVIRONMENT/compare?with=shop-staging", "", "environment", "", "", unlessOwned(anything)},
-	{"artifact.marks", `{}`, "GET /v1/marks", "", "", "", "", unlessOwned(anything)},
-	{"environment.history", `{"environment":"ENVIRONMENT"}`, "GET /v1/environments/ENVIRONMENT/history", "", "environment", "", "", unlessOwned(anything)},
-	{"environment.output", `{"environment":"ENVIRONMENT"}`, "GET /v1/environments/ENVIRONMENT/output", "", "environment", "", "", ofDeployed(reads)},
-	{"flag.list", `{}`, "GET /v1/flags", "", "environment", "", "ENVIRONMENT", unlessOwned(anything)},
-	{"flag.eval", `{"flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/eval", `{"environment":"ENVIRONMENT"}`, "environment", "", "", unlessOwned(anything)},
-	{"measures.read", `{}`, "GET /v1/measures", "", "", "", "", unlessOwned(anything)},
-	{"server.info", `{}`, "GET /v1/server", "", "", "", "", unlessOwned(anything)},
-	{"access.me", `{}`, "GET /v1/me", "", "", "", "", func(p *asker, _ thing) bool { return p.person() }},
-	{"access.read", `{}`, "GET /v1/access", "", "", "", "", action("run.read")},
-	{"audit.definitions", `{}`, "GET /v1/audit/definitions", "", "", "", "", action("run.read")},
-	{"audit.log", `{}`, "GET /v1/audit/log", "", "", "", "", action("run.read")},
-	{"audit.export", `{"run":"none"}`, "", "", "", "", "", action("run.read")},
-	{"audit.verify", `{"partition":7}`, "", "", "", "", "", action("run.read")},
-	{"audit.report", `{"environment":"payroll-production","to":"BUILT"}`, "GET /v1/audit/report?environment=payroll-production&to=BUILT", "", "payroll", "", `"workflow":"payroll"`, reads},
-	{"", "", "GET /metrics", "", "", "", "penstock_ready", func(*asker, thing) bool { return true }},
+	{"environment.list", `{}`, "GET /v1/environments", "", "environment", "", "ENVIRONMENT", enforcedWithOwner(hasAnyPermission)},
+	{"environment.compare", `{"environment":"ENVIRONMENT","with":"shop-staging"}`, "GET /v1/environments/ENVIRONMENT/compare?with=shop-staging", "", "environment", "", "", enforcedWithOwner(hasAnyPermission)},
+	{"artifact.marks", `{}`, "GET /v1/marks", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
+	{"environment.history", `{"environment":"ENVIRONMENT"}`, "GET /v1/environments/ENVIRONMENT/history", "", "environment", "", "", enforcedWithOwner(hasAnyPermission)},
+	{"environment.output", `{"environment":"ENVIRONMENT"}`, "GET /v1/environments/ENVIRONMENT/output", "", "environment", "", "", forDeployingWorkflow(canReadRun)},
+	{"flag.list", `{}`, "GET /v1/flags", "", "environment", "", "ENVIRONMENT", enforcedWithOwner(hasAnyPermission)},
+	{"flag.eval", `{"flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/eval", `{"environment":"ENVIRONMENT"}`, "environment", "", "", enforcedWithOwner(hasAnyPermission)},
+	{"measures.read", `{}`, "GET /v1/measures", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
+	{"server.info", `{}`, "GET /v1/server", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
+	{"access.me", `{}`, "GET /v1/me", "", "", "", "", func(p *testCaller, _ resource) bool { return p.isPerson() }},
+	{"access.read", `{}`, "GET /v1/access", "", "", "", "", requiresAction("run.read")},
+	{"audit.definitions", `{}`, "GET /v1/audit/definitions", "", "", "", "", requiresAction("run.read")},
+	{"audit.log", `{}`, "GET /v1/audit/log", "", "", "", "", requiresAction("run.read")},
+	{"audit.export", `{"run":"none"}`, "", "", "", "", "", requiresAction("run.read")},
+	{"audit.verify", `{"partition":7}`, "", "", "", "", "", requiresAction("run.read")},
+	{"audit.report", `{"environment":"payroll-production","to":"BUILT"}`, "GET /v1/audit/report?environment=payroll-production&to=BUILT", "", "payroll", "", `"workflow":"payroll"`, canReadRun},
+	{"", "", "GET /metrics", "", "", "", "penstock_ready", func(*testCaller, resource) bool { return true }},
 }
 
-// unlessOwned is a rule that waits for an owner: until then everybody may.
-func unlessOwned(may func(*asker, thing) bool) func(*asker, thing) bool {
-	return func(p *asker, t thing) bool { return !p.owned && p.person() || may(p, t) }
+// enforcedWithOwner returns a rule that allows every user until the installation has
+// an owner, and applies may afterward.
+func enforcedWithOwner(may func(*testCaller, resource) bool) func(*testCaller, resource) bool {
+	return func(p *testCaller, t resource) bool { return !p.hasOwner && p.isPerson() || may(p, t) }
 }
 
-// anything: names, states and rules of environments are for everybody with any
-// permission.
-func anything(p *asker, _ thing) bool {
-	some := func(l line) bool { return l.Environments == nil || len(l.Environments) > 0 }
-	return p.admin || p.name == "breaker" || slices.ContainsFunc(p.lines, some)
+// hasAnyPermission reports whether p has any permission, which is enough to read the
+// names, states and rules of environments.
+func hasAnyPermission(p *testCaller, _ resource) bool {
+	some := func(l permission) bool { return l.Environments == nil || len(l.Environments) > 0 }
+	return p.admin || p.name == "breaker" || slices.ContainsFunc(p.permissions, some)
 }
 
-// readsDefinition: a workflow is for those who read its runs, and who may bring it.
-func readsDefinition(p *asker, t thing) bool {
-	return brings(p, t) || reads(p, t)
+// canReadWorkflow reports whether p can read the workflow's runs or apply the
+// workflow.
+func canReadWorkflow(p *testCaller, t resource) bool {
+	return canApplyWorkflow(p, t) || canReadRun(p, t)
 }
 
-// configures: the configuration of an environment is for those who read a run that
-// can enter it, and who may bring the environment.
-func configures(p *asker, t thing) bool {
-	for name, enters := range subjects {
-		if slices.Contains(enters, t.environment) && reads(p, thing{workflow: name, enters: enters}) {
+// canReadEnvironmentConfig reports whether p can read a run that can enter the
+// environment, or apply the environment.
+func canReadEnvironmentConfig(p *testCaller, t resource) bool {
+	for name, enters := range testWorkflows {
+		if slices.Contains(enters, t.environment) && canReadRun(p, resource{workflow: name, enters: enters}) {
 			return true
 		}
 	}
-	return action("run.read")(p, t) || action("definitions.apply")(p, thing{document: "Environment/" + t.environment})
+	return requiresAction("run.read")(p, t) || requiresAction("definitions.apply")(p, resource{document: "Environment/" + t.environment})
 }
 
-// readsRoles takes run.read without limits; who may bring Roles may do everything,
-// or apply anything where there is no owner.
-func readsRoles(p *asker, t thing) bool {
-	return action("run.read")(p, t) || !p.owned && action("definitions.apply")(p, t)
+// canReadRoles requires unrestricted run.read. A user who can apply Roles either has
+// full access or, without an owner, can apply anything.
+func canReadRoles(p *testCaller, t resource) bool {
+	return requiresAction("run.read")(p, t) || !p.hasOwner && requiresAction("definitions.apply")(p, t)
 }
 
-// fetches: an artifact is for those who read a run that has it. That of shop-release
-// has replaced the one of shop-preview. Without an owner it takes a permission on any run.
-func fetches(p *asker, t thing) bool {
-	if p.owned {
-		return reads(p, t) || t.workflow == "shop-preview" && reads(p, thing{workflow: "shop-release", enters: subjects["shop-release"]})
+// canReadArtifact reports whether p can read a run that has the artifact. The
+// artifact of shop-release replaced that of shop-preview. Without an owner, a
+// permission on all runs is required.
+func canReadArtifact(p *testCaller, t resource) bool {
+	if p.hasOwner {
+		return canReadRun(p, t) || t.workflow == "shop-preview" && canReadRun(p, resource{workflow: "shop-release", enters: testWorkflows["shop-release"]})
 	}
-	return slices.ContainsFunc([]string{"run.read", "run.start", "run.approve", "run.cancel", "run.pause", "run.retry", "run.authors"}, func(name string) bool { return action(name)(p, thing{}) })
+	return slices.ContainsFunc([]string{"run.read", "run.start", "run.approve", "run.cancel", "run.pause", "run.retry", "run.authors"}, func(name string) bool { return requiresAction(name)(p, resource{}) })
 }

@@ -7,29 +7,29 @@ import (
 	"testing"
 )
 
-// TestEveryRouteIsInTheTableOfRoles finds routes of which nobody says who may ask
-// for them.
-func TestEveryRouteIsInTheTableOfRoles(t *testing.T) {
+// TestPermissions_CoverEveryRoute fails for any HTTP route that is missing from
+// allRequests.
+func TestPermissions_CoverEveryRoute(t *testing.T) {
 	var doc struct{ Paths map[string]map[string]any }
-	if err := json.Unmarshal(served(t, "/openapi.json"), &doc); err != nil {
+	if err := json.Unmarshal(getUnauthenticated(t, "/openapi.json"), &doc); err != nil {
 		t.Fatal(err)
 	}
-	said := map[string]bool{}
-	for _, r := range requests {
+	covered := map[string]bool{}
+	for _, r := range allRequests {
 		route, _, _ := strings.Cut(r.route, "?")
-		said[strings.NewReplacer("Workflow/WORKFLOW", "{kind}/{name}", "WORKFLOW", "{workflow}", "RUN", "{run}", "ENVIRONMENT", "{environment}", "connections/none", "connections/{name}", "flags/banner", "flags/{flag}").Replace(route)] = true
+		covered[strings.NewReplacer("Workflow/WORKFLOW", "{kind}/{name}", "WORKFLOW", "{workflow}", "RUN", "{run}", "ENVIRONMENT", "{environment}", "connections/none", "connections/{name}", "flags/banner", "flags/{flag}").Replace(route)] = true
 	}
 	for path, methods := range doc.Paths {
 		for method := range methods {
-			if route := strings.ToUpper(method) + " " + path; !said[route] && !slices.Contains(routesElsewhere, route) {
+			if route := strings.ToUpper(method) + " " + path; !covered[route] && !slices.Contains(exemptRoutes, route) {
 				t.Errorf("nobody says who may ask for %s: add it to requests", route)
 			}
 		}
 	}
 }
 
-// routesElsewhere are for everybody, or have tests of their own.
-var routesElsewhere = []string{
+// exemptRoutes are public or have their own tests.
+var exemptRoutes = []string{
 	"GET /flags/{environment}/changes",
 	"GET /livez",
 	"GET /openapi.json",

@@ -18,8 +18,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// principals are who asks: each holds a role of its own name, with these lines.
-var principals = map[string][]line{
+// principals maps each test user to the permissions of the role with the same name.
+var principals = map[string][]permission{
 	"starter":   {{Allow: []string{"run.start"}}},
 	"approver":  {{Allow: []string{"run.approve"}}},
 	"canceller": {{Allow: []string{"run.cancel"}}},
@@ -33,7 +33,7 @@ var principals = map[string][]line{
 	"holder":    {{Allow: []string{"environment.hold"}}},
 	"platform":  {{Allow: []string{"*"}}},
 	"stranger":  {},
-	"breaker":   {}, // may break the glass of payroll-production
+	"breaker":   {}, // can use an emergency override in payroll-production
 
 	"shop-reader":  {{Allow: []string{"run.read"}, Workflows: []string{"shop*"}}},
 	"shop-owner":   {{Allow: []string{"*"}, Workflows: []string{"shop*"}}},
@@ -46,71 +46,71 @@ var principals = map[string][]line{
 	"two":          {{Allow: []string{"run.start"}, Workflows: []string{"tidy"}}, {Allow: []string{"environment.hold"}, Environments: []string{"payroll*"}}},
 }
 
-// programs have credentials, and may do nothing of what people do.
-var programs = map[string]string{"builder": bus.KindWorker, "pager": bus.KindPublisher}
+// serviceAccounts maps each non-user principal to its credential kind. They have no
+// user permissions.
+var serviceAccounts = map[string]string{"builder": bus.KindWorker, "pager": bus.KindPublisher}
 
-// subjects are the workflows that requests are about, with the environments that
-// their runs enter.
-var subjects = map[string][]string{"shop-preview": {"shop-staging"}, "shop-release": {"shop-staging", "shop-production"}, "payroll": {"payroll-production"}, "tidy": nil}
+// testWorkflows maps each test workflow to the environments that its runs enter.
+var testWorkflows = map[string][]string{"shop-preview": {"shop-staging"}, "shop-release": {"shop-staging", "shop-production"}, "payroll": {"payroll-production"}, "tidy": nil}
 
-// TestWhoMayDoWhat asks for everything that the service has, as everybody, and
-// compares the answers with what the pages say.
-func TestWhoMayDoWhat(t *testing.T) {
-	h := newHouse(t)
-	askers := map[string]*asker{"admin": {kind: bus.KindAdmin, admin: true, file: filepath.Join(h.dir, "data", engine.AdminFile)}}
+// TestPermissions_MatchSpecification sends every request as every principal and
+// compares the results with the documented rules.
+func TestPermissions_MatchSpecification(t *testing.T) {
+	h := newRolesServer(t)
+	callers := map[string]*testCaller{"admin": {kind: bus.KindAdmin, admin: true, credentialFile: filepath.Join(h.dir, "data", engine.AdminFile)}}
 	for name, lines := range principals {
-		askers[name] = &asker{kind: bus.KindUser, lines: lines, file: h.credential(bus.KindUser, name)}
+		callers[name] = &testCaller{kind: bus.KindUser, permissions: lines, credentialFile: h.createCredential(bus.KindUser, name)}
 	}
-	for name, kind := range programs {
-		askers[name] = &asker{kind: kind, file: h.credential(kind, name)}
+	for name, kind := range serviceAccounts {
+		callers[name] = &testCaller{kind: kind, credentialFile: h.createCredential(kind, name)}
 	}
-	for name, p := range askers {
-		p.name, p.house = name, h
-		p.conn, p.cred = h.connect(p.file)
+	for name, p := range callers {
+		p.name, p.server = name, h
+		p.conn, p.cred = h.connect(p.credentialFile)
 	}
-	askers["gone"] = h.gone()
-	h.breakGlass(askers["starter"].conn, askers["breaker"].conn)
-	for i, name := range slices.Sorted(maps.Keys(askers)) {
-		askers[name].place = i
+	callers["gone"] = h.newRevokedCaller()
+	h.breakGlass(callers["starter"].conn, callers["breaker"].conn)
+	for i, name := range slices.Sorted(maps.Keys(callers)) {
+		callers[name].index = i
 	}
 	for _, owned := range []bool{true, false} {
 		t.Run("owner "+strconv.FormatBool(owned), func(t *testing.T) {
 			if !owned {
-				takesLong(t)
-				h.ask(t, events.VerbOwner, events.NameOwner{None: true}, nil)
+				skipUnlessLong(t)
+				h.adminRequest(t, events.VerbOwner, events.NameOwner{None: true}, nil)
 			}
 			var all sync.WaitGroup
-			for _, p := range askers {
-				p.t, p.owned, p.runs = t, owned, map[string]*events.RunView{}
-				all.Go(p.everything)
+			for _, p := range callers {
+				p.t, p.hasOwner, p.runs = t, owned, map[string]*events.RunView{}
+				all.Go(p.checkAllRequests)
 			}
 			all.Wait()
-			for _, name := range typists {
-				askers[name].types(t)
+			for _, name := range cliCallers {
+				callers[name].checkCLIPermissions(t)
 			}
 		})
 	}
 }
 
-// everything asks for everything. What can be asked on the bus and over HTTP is asked
-// in both ways by everybody in the long tests, else by every other one in each.
-func (p *asker) everything() {
-	for i, r := range requests {
+// checkAllRequests sends every request as p. In long tests, it uses both the bus and
+// HTTP; otherwise, callers alternate between the two.
+func (p *testCaller) checkAllRequests() {
+	for i, r := range allRequests {
 		onBus, overHTTP := r.verb != "" && p.conn != nil, r.route != ""
 		if onBus && overHTTP && os.Getenv("PENSTOCK_LONG") == "" {
-			onBus = (i+p.place)%2 == 0
+			onBus = (i+p.index)%2 == 0
 			overHTTP = !onBus
 		}
-		for _, about := range things(r) {
-			want := r.may(p, about)
-			fill := func(text string) string { return p.fill(text, r, about) }
+		for _, about := range resourcesFor(r) {
+			want := r.allowed(p, about)
+			fill := func(text string) string { return p.expandPlaceholders(text, r, about) }
 			if onBus {
-				if got := p.onBus(r.verb, fill(r.ask), fill(r.shows)); got != want {
-					p.t.Errorf("%s: %s %s of %s: %t, the pages say %t", p.name, r.verb, r.ask, about.workflow+about.environment, got, want)
+				if got := p.allowedOnBus(r.verb, fill(r.payload), fill(r.wantInResponse)); got != want {
+					p.t.Errorf("%s: %s %s of %s: %t, the pages say %t", p.name, r.verb, r.payload, about.workflow+about.environment, got, want)
 				}
 			}
 			if overHTTP {
-				if got := p.overHTTP(fill(r.route), fill(r.body), fill(r.shows)); got != want {
+				if got := p.allowedOverHTTP(fill(r.route), fill(r.body), fill(r.wantInResponse)); got != want {
 					p.t.Errorf("%s: %s of %s: %t, the pages say %t", p.name, r.route, about.workflow+about.environment, got, want)
 				}
 			}
@@ -118,26 +118,26 @@ func (p *asker) everything() {
 	}
 }
 
-// things are what a request is about, each in its turn.
-func things(r request) (all []thing) {
-	switch r.about {
+// resourcesFor returns the resources to send r for.
+func resourcesFor(r apiRequest) (all []resource) {
+	switch r.scope {
 	case "workflow":
-		for _, name := range slices.Sorted(maps.Keys(subjects)) {
-			all = append(all, thing{workflow: name, enters: subjects[name]})
+		for _, name := range slices.Sorted(maps.Keys(testWorkflows)) {
+			all = append(all, resource{workflow: name, enters: testWorkflows[name]})
 		}
 	case "environment":
 		for _, name := range []string{"shop-staging", "shop-production", "payroll-production"} {
-			all = append(all, thing{environment: name})
+			all = append(all, resource{environment: name})
 		}
 	default:
-		all = []thing{{workflow: r.about, enters: subjects[r.about]}}
+		all = []resource{{workflow: r.scope, enters: testWorkflows[r.scope]}}
 	}
 	return all
 }
 
-// TestEveryRequestIsInTheTableOfRoles finds verbs and routes of which nobody says
-// who may ask for them.
-func TestEveryRequestIsInTheTableOfRoles(t *testing.T) {
+// TestPermissions_CoverEveryVerb fails for any bus verb that is missing from
+// allRequests.
+func TestPermissions_CoverEveryVerb(t *testing.T) {
 	verbs := map[string]bool{}
 	files, err := filepath.Glob("../../events/*.go")
 	if err != nil {
@@ -157,7 +157,7 @@ func TestEveryRequestIsInTheTableOfRoles(t *testing.T) {
 			return true
 		})
 	}
-	for _, r := range requests {
+	for _, r := range allRequests {
 		delete(verbs, r.verb)
 	}
 	for _, verb := range slices.Sorted(maps.Keys(verbs)) {

@@ -58,18 +58,18 @@ This needs the permission run.retry; --hold also needs environment.hold. With
 			if flag, in, ok := workflows.CutFlagPlace(arg[0]); ok {
 				return usagef("%s is a flag, which has no earlier version", arg[0]).withHint("penstock flags off %s --environment %s turns it off for all users", flag, in)
 			}
-			req.ID, req.Environment, req.Reason = commandID(), arg[0], cmp.Or(req.Reason, "rollback of "+arg[0])
+			req.ID, req.Environment, req.Reason = newCommandID(), arg[0], cmp.Or(req.Reason, "rollback of "+arg[0])
 			return a.rollBack(cmd.Context(), req, o)
 		},
 	}
-	o.secrets = secretFlag(cmd)
+	o.secrets = addSecretFlag(cmd)
 	f := cmd.Flags()
 	f.StringVar(&req.To, "to", "", "restore the version that this `RUN` deployed (default: the previous version)")
 	f.BoolVar(&req.Hold, "hold", false, "also hold the environment, so that only this rollback enters it")
 	f.BoolVar(&o.dryRun, "dry-run", false, "show the summary and change nothing")
 	f.BoolVarP(&o.wait, "wait", "w", false, "follow the rollback to its end")
 	f.BoolVarP(&o.yes, "yes", "y", false, "do not ask for confirmation")
-	return reasoned(cmd, &req.Reason)
+	return withReasonFlag(cmd, &req.Reason)
 }
 
 // rollBack shows the plan of a rollback and starts exactly that plan.
@@ -82,7 +82,7 @@ func (a *app) rollBack(ctx context.Context, req events.RollbackEnvironment, o ro
 		return err
 	}
 	if req.Hold && !plan.MayHold {
-		return (&failure{exit: exitDenied, code: events.CodeDenied, message: "--hold needs the permission environment.hold for " + oneLine(plan.Environment)}).
+		return (&failure{exitCode: exitDenied, code: events.CodeDenied, message: "--hold needs the permission environment.hold for " + oneLine(plan.Environment)}).
 			withHint("nothing was rolled back; run the command without --hold")
 	}
 	summary := render.Rollback(&plan)
@@ -90,11 +90,11 @@ func (a *app) rollBack(ctx context.Context, req events.RollbackEnvironment, o ro
 		summary = append(summary, render.Row{Label: "Hold", Lines: []render.Line{{Text: "only this rollback enters until the hold is lifted"}}})
 	}
 	if o.dryRun {
-		return show(a, newRedeployOutput(req.Environment, plan), func(redeployOutput) { printSummary(a.stdout, plan.Environment, summary) })
+		return printResult(a, newRedeployOutput(req.Environment, plan), func(redeployOutput) { printRedeploySummary(a.stdout, plan.Environment, summary) })
 	}
-	confirm := a.attended && !o.yes
+	confirm := a.interactive && !o.yes
 	if confirm || a.output != "json" { // scripts read stderr as JSON
-		printSummary(a.stderr, plan.Environment, summary)
+		printRedeploySummary(a.stderr, plan.Environment, summary)
 	}
 	if confirm {
 		if err := a.confirm(ctx, "Roll back "+oneLine(plan.Environment), "nothing was rolled back"); err != nil {
@@ -103,18 +103,18 @@ func (a *app) rollBack(ctx context.Context, req events.RollbackEnvironment, o ro
 	}
 	req.Expect = plan.ID
 	var started events.Redeployment
-	answer, err := askWith(ctx, a, events.VerbEnvRollback, req, req.Secrets, &started)
+	answer, err := sendRequestWithSecrets(ctx, a, events.VerbEnvRollback, req, req.Secrets, &started)
 	if err != nil {
 		return err
 	}
 	if started.Plan.ID == "" { // the response to a resent request has only part of the plan
 		started.Plan = plan
 	}
-	if err := a.showRedeployment(req.Environment, "rolls back", started, answer); err != nil {
+	if err := a.printRedeployment(req.Environment, "rolls back", started, answer); err != nil {
 		return err
 	}
 	if req.Hold && a.output != "json" {
-		a.note("hint: penstock environments unhold %s lifts the hold", shellWord(oneLine(plan.Environment)))
+		a.printNote("hint: penstock environments unhold %s lifts the hold", shellQuote(oneLine(plan.Environment)))
 	}
 	return a.followRedeployment(ctx, started, o.wait)
 }
@@ -132,31 +132,32 @@ only this environment. Rules, windows and the lock apply, and approvals that
 still stand are kept. This needs the permission run.retry.`,
 		Example: `  penstock environments restart production --reason "new certificates"`,
 		RunE: func(cmd *cobra.Command, arg []string) (err error) {
-			req.ID, req.Environment, req.Reason = commandID(), arg[0], cmp.Or(req.Reason, "restart of "+arg[0])
+			req.ID, req.Environment, req.Reason = newCommandID(), arg[0], cmp.Or(req.Reason, "restart of "+arg[0])
 			if req.Secrets, err = a.readSecrets(*secrets); err != nil {
 				return err
 			}
 			var started events.Redeployment
-			answer, err := askWith(cmd.Context(), a, events.VerbEnvRestart, req, req.Secrets, &started)
+			answer, err := sendRequestWithSecrets(cmd.Context(), a, events.VerbEnvRestart, req, req.Secrets, &started)
 			if err != nil {
 				return err
 			}
 			if a.output != "json" && started.Plan.ID != "" { // the response to a resent request does not list approvals
-				printSummary(a.stderr, started.Plan.Environment, render.Restart(&started.Plan))
+				printRedeploySummary(a.stderr, started.Plan.Environment, render.Restart(&started.Plan))
 			}
-			if err := a.showRedeployment(req.Environment, "restarts", started, answer); err != nil {
+			if err := a.printRedeployment(req.Environment, "restarts", started, answer); err != nil {
 				return err
 			}
 			return a.followRedeployment(cmd.Context(), started, wait)
 		},
 	}
-	secrets = secretFlag(cmd)
+	secrets = addSecretFlag(cmd)
 	cmd.Flags().BoolVarP(&wait, "wait", "w", false, "follow the restart to its end")
-	return reasoned(cmd, &req.Reason)
+	return withReasonFlag(cmd, &req.Reason)
 }
 
-// printSummary prints the summary of a rollback or restart, with the values aligned.
-func printSummary(w io.Writer, environment string, rows []render.Row) {
+// printRedeploySummary prints the summary of a rollback or restart, with the values
+// aligned.
+func printRedeploySummary(w io.Writer, environment string, rows []render.Row) {
 	rows = append([]render.Row{{Label: "Environment", Lines: []render.Line{{Text: environment}}}}, rows...)
 	width := 0
 	for _, row := range rows {
@@ -165,9 +166,9 @@ func printSummary(w io.Writer, environment string, rows []render.Row) {
 	for _, row := range rows {
 		label := row.Label + ":"
 		for _, line := range row.Lines {
-			text := line.Join(oneLine, oneLine, stamp)
+			text := line.Join(oneLine, oneLine, formatTime)
 			if row.Caution {
-				text = paint(w, "warning", text)
+				text = colorize(w, "warning", text)
 			}
 			fmt.Fprintf(w, "%-*s %s\n", width, label, text)
 			label = ""
@@ -175,30 +176,31 @@ func printSummary(w io.Writer, environment string, rows []render.Row) {
 	}
 }
 
-// showRedeployment reports the run that a rollback or restart started.
-func (a *app) showRedeployment(environment, verb string, started events.Redeployment, answer events.Answer) error {
+// printRedeployment prints the run that a rollback or restart started.
+func (a *app) printRedeployment(environment, verb string, started events.Redeployment, answer events.Answer) error {
 	out := newRedeployOutput(environment, started.Plan)
 	out.Run, out.Record, out.Status = started.Run.ID, new(cmp.Or(answer.Record, started.Run.Records)), answer.Status
-	return show(a, out, func(redeployOutput) {
+	return printResult(a, out, func(redeployOutput) {
 		fmt.Fprintf(a.stdout, "run %s %s %s\n", oneLine(out.Run), verb, oneLine(environment))
 	})
 }
 
-// followRedeployment waits for the run of a rollback or restart, or says how to follow it.
+// followRedeployment waits for the run of a rollback or restart, or prints how to
+// follow it.
 func (a *app) followRedeployment(ctx context.Context, started events.Redeployment, wait bool) error {
 	run := started.Run.ID
 	switch {
 	case wait && a.output == "json":
 		defer func(stdout io.Writer) { a.stdout = stdout }(a.stdout)
 		a.stdout = io.Discard // stdout stays one JSON object
-		return a.watch(ctx, run, false)
+		return a.watchRun(ctx, run, false)
 	case wait:
-		return a.watch(ctx, run, false)
+		return a.watchRun(ctx, run, false)
 	case a.output == "json":
 		return nil
 	case len(started.Plan.Approvals) > 0:
-		a.note("hint: approvers run penstock approve %s", run)
+		a.printNote("hint: approvers run penstock approve %s", run)
 	}
-	a.note("hint: penstock watch %s shows the progress", run)
+	a.printNote("hint: penstock watch %s shows the progress", run)
 	return nil
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// shopHistory is the history of an environment in which v2 was rolled back to v1.
+// shopHistory returns the history of an environment in which v2 was rolled back to
+// v1.
 func shopHistory() events.History {
 	v1, v2 := "sha256:"+strings.Repeat("11", 32), "sha256:"+strings.Repeat("22", 32)
 	return events.History{Environment: "production", Deployments: []events.DeploymentView{
@@ -22,12 +23,12 @@ func shopHistory() events.History {
 		{At: ago(50 * time.Hour), Artifact: "sha256:00", Artifacts: []events.ArtifactView{{Name: "web", Artifact: "sha256:00"}, {Name: "worker", Artifact: "sha256:01"}}, Run: "0000", Status: events.DeploymentReplaced}}}
 }
 
-func TestHistoryShowsWhatRan(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbEnvHistory, shopHistory())
+func TestHistory_Golden(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbEnvHistory, shopHistory())
 	args := []string{"history", "production", "--all"}
-	golden(t, "history", args, penstock(t, args...))
-	if q := asked[events.ReadHistory](f, events.VerbEnvHistory); !q.All {
+	checkGolden(t, "history", args, runCLI(t, args...))
+	if q := lastRequest[events.ReadHistory](f, events.VerbEnvHistory); !q.All {
 		t.Errorf("--all requested %+v", q)
 	}
 }
@@ -40,23 +41,24 @@ func shopPlan() events.RollbackPlan {
 		Approvals: []events.PlannedApproval{{State: "approve", Missing: []string{"1 more release-manager"}, Can: []string{"ana", "li"}}}}
 }
 
-// fakeRollback is an engine that plans and starts rollbacks and restarts.
-func fakeRollback(t *testing.T) *fake {
-	f, started := newFake(t), events.Redeployment{Run: events.RunView{ID: "d4d4"}, Plan: shopPlan()}
-	f.gives(events.VerbEnvRollbackPlan, shopPlan())
-	f.gives(events.VerbEnvRollback, started)
-	f.gives(events.VerbEnvRestart, started)
+// newFakeWithRollback returns a fake engine that plans and starts rollbacks and
+// restarts.
+func newFakeWithRollback(t *testing.T) *fakeEngine {
+	f, started := newFakeEngine(t), events.Redeployment{Run: events.RunView{ID: "d4d4"}, Plan: shopPlan()}
+	f.stubResults(events.VerbEnvRollbackPlan, shopPlan())
+	f.stubResults(events.VerbEnvRollback, started)
+	f.stubResults(events.VerbEnvRestart, started)
 	return f
 }
 
 func TestRollback_StartsThePlanThatItShows(t *testing.T) {
-	f := fakeRollback(t)
+	f := newFakeWithRollback(t)
 	args := []string{"rollback", "production", "--to", "a1", "--hold"}
-	golden(t, "rollback", args, penstock(t, args...))
-	if r := asked[events.RollbackEnvironment](f, events.VerbEnvRollback); r.Expect != "plan-1" || r.To != "a1" || !r.Hold || r.ID == "" || r.Reason == "" {
+	checkGolden(t, "rollback", args, runCLI(t, args...))
+	if r := lastRequest[events.RollbackEnvironment](f, events.VerbEnvRollback); r.Expect != "plan-1" || r.To != "a1" || !r.Hold || r.ID == "" || r.Reason == "" {
 		t.Errorf("requested %+v", r)
 	}
-	if q := asked[events.PlanRollback](f, events.VerbEnvRollbackPlan); q.To != "a1" {
+	if q := lastRequest[events.PlanRollback](f, events.VerbEnvRollbackPlan); q.To != "a1" {
 		t.Errorf("planned %+v", q)
 	}
 }
@@ -74,19 +76,19 @@ func TestRollback_Confirmation(t *testing.T) {
 		"dry run": {"y\n", []string{"--dry-run"}, exitOK, false},
 		"JSON":    {"n\n", []string{"-o", "json"}, exitFailed, false},
 	} {
-		f := fakeRollback(t)
-		got := at(t, c.typed, false, append([]string{"rollback", "production"}, c.flags...)...)
-		if started := len(f.asks[events.VerbEnvRollback]) > 0; got.code != c.code || started != c.started || !strings.Contains(got.out+got.stderr, "Commits removed:") {
+		f := newFakeWithRollback(t)
+		got := runInteractive(t, c.typed, false, append([]string{"rollback", "production"}, c.flags...)...)
+		if started := len(f.requests[events.VerbEnvRollback]) > 0; got.code != c.code || started != c.started || !strings.Contains(got.out+got.stderr, "Commits removed:") {
 			t.Errorf("%s: exit %d, started %v\n%s%s", name, got.code, started, got.out, got.stderr)
 		}
 	}
 }
 
 func TestRollback_HoldWithoutPermissionStartsNothing(t *testing.T) {
-	f, plan := fakeRollback(t), shopPlan()
+	f, plan := newFakeWithRollback(t), shopPlan()
 	plan.MayHold = false
-	f.gives(events.VerbEnvRollbackPlan, plan)
-	if got := penstock(t, "rollback", "production", "--hold"); got.code != exitDenied || len(f.asks[events.VerbEnvRollback]) > 0 {
+	f.stubResults(events.VerbEnvRollbackPlan, plan)
+	if got := runCLI(t, "rollback", "production", "--hold"); got.code != exitDenied || len(f.requests[events.VerbEnvRollback]) > 0 {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
@@ -97,11 +99,11 @@ var redeployCommands = map[string][]string{
 }
 
 func TestRedeploy_JSONKeepsItsFields(t *testing.T) {
-	fakeRollback(t)
+	newFakeWithRollback(t)
 	target := shopPlan().Target
 	want := map[string]any{"environment": "production", "run": "d4d4", "artifact": target.Artifact, "commit": target.Commit, "record": 14.0, "status": events.StatusApplied}
 	for _, args := range redeployCommands {
-		got := penstock(t, append(args, "-o", "json")...)
+		got := runCLI(t, append(args, "-o", "json")...)
 		var out map[string]any
 		if err := json.Unmarshal([]byte(got.out), &out); err != nil || got.stderr != "" || out["plan"] == nil {
 			t.Fatalf("%q: %v\n%s%s", args, err, got.out, got.stderr)
@@ -113,54 +115,54 @@ func TestRedeploy_JSONKeepsItsFields(t *testing.T) {
 }
 
 func TestRedeploy_AsksForSecretInputs(t *testing.T) {
-	f := fakeRollback(t)
+	f := newFakeWithRollback(t)
 	for verb, args := range redeployCommands {
-		f.wantsToken(verb, secretToken, events.Redeployment{Run: events.RunView{ID: "d4d4"}, Plan: shopPlan()})
-		if got := penstock(t, args...); got.code != exitUsage || !strings.Contains(got.stderr, "--secret token=FILE") {
+		f.stubRequiresToken(verb, tokenFromSecrets, events.Redeployment{Run: events.RunView{ID: "d4d4"}, Plan: shopPlan()})
+		if got := runCLI(t, args...); got.code != exitUsage || !strings.Contains(got.stderr, "--secret token=FILE") {
 			t.Errorf("%q without a terminal: exit %d\n%s", args, got.code, got.stderr)
 		}
-		if got := at(t, "y\n", false, args...); got.code != exitOK || asked[events.RestartEnvironment](f, verb).Secrets["token"] != "y" {
+		if got := runInteractive(t, "y\n", false, args...); got.code != exitOK || lastRequest[events.RestartEnvironment](f, verb).Secrets["token"] != "y" {
 			t.Errorf("%q on a terminal: exit %d\n%s", args, got.code, got.stderr)
 		}
 	}
 }
 
-func TestSupersededRunSaysWhy(t *testing.T) {
+func TestGet_SupersededRunShowsReason(t *testing.T) {
 	const reason = "superseded in state approve: production already runs a newer version"
-	newFake(t).gives(events.VerbGet, events.RunView{ID: "k3f9", Status: "done", Outcome: events.Superseded, Short: reason})
-	if got := penstock(t, "get", "k3f9", "--exit-status"); got.code != exitRunFailed || !strings.Contains(got.out, reason) || !strings.Contains(got.stderr, reason) {
+	newFakeEngine(t).stubResults(events.VerbGet, events.RunView{ID: "k3f9", Status: "done", Outcome: events.Superseded, Short: reason})
+	if got := runCLI(t, "get", "k3f9", "--exit-status"); got.code != exitRunFailed || !strings.Contains(got.out, reason) || !strings.Contains(got.stderr, reason) {
 		t.Errorf("exit %d\n%s%s", got.code, got.out, got.stderr)
 	}
 }
 
 func TestApproveShowsWarnings(t *testing.T) {
 	const warning = "This is a downgrade: it removes 3 commits"
-	f, why := fakeRun(t), whyApproval("1 release-manager")
+	f, why := newFakeWithWaitingRun(t), whyPendingApproval("1 release-manager")
 	why.Waiting[0].Warnings = []string{warning}
-	f.gives(events.VerbWhy, why)
-	if got := at(t, "n\n", false, "approve", "k3f9"); !strings.Contains(got.stderr, warning) {
+	f.stubResults(events.VerbWhy, why)
+	if got := runInteractive(t, "n\n", false, "approve", "k3f9"); !strings.Contains(got.stderr, warning) {
 		t.Errorf("the warning is missing:\n%s", got.stderr)
 	}
 }
 
-func TestWhatAnApplicationPrintsIsShownByLines(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbEnvOutput, events.DeployedOutput{Chunks: []events.DeployedChunk{{Instance: "1", Text: "one\ntw"}, {Instance: "2", Text: "other\n"}}, Next: "a"},
+func TestLogs_ApplicationOutputByLine(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbEnvOutput, events.DeployedOutput{Chunks: []events.DeployedChunk{{Instance: "1", Text: "one\ntw"}, {Instance: "2", Text: "other\n"}}, Next: "a"},
 		events.DeployedOutput{Chunks: []events.DeployedChunk{{Instance: "1", Text: "o\n"}}, Next: "b"}, events.DeployedOutput{Next: "b"})
-	got := penstock(t, "logs", "--environment", "production")
-	if q := asked[events.ReadDeployed](f, events.VerbEnvOutput); got.code != 0 || got.out != "one\nother\ntwo\n" || q.After != "b" || q.Wait != 0 {
+	got := runCLI(t, "logs", "--environment", "production")
+	if q := lastRequest[events.ReadDeployed](f, events.VerbEnvOutput); got.code != 0 || got.out != "one\nother\ntwo\n" || q.After != "b" || q.Wait != 0 {
 		t.Errorf("exit %d, asked %+v\n%s%s", got.code, q, got.out, got.stderr)
 	}
-	if got := penstock(t, "logs", "k3f9", "--environment", "production"); got.code != exitUsage {
+	if got := runCLI(t, "logs", "k3f9", "--environment", "production"); got.code != exitUsage {
 		t.Errorf("a run and an environment: exit %d\n%s", got.code, got.stderr)
 	}
 }
 
-func TestStopSaysWhichRunDoesIt(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbEnvStop, events.RunView{ID: "k3f9", Title: "remove review"})
-	got := penstock(t, "environments", "remove", "review", "-m", "merged")
-	if r := asked[events.StopEnvironment](f, events.VerbEnvStop); got.code != 0 || !r.Remove || r.Reason != "merged" || r.ID == "" || !strings.Contains(got.out, "run k3f9 does it: remove review") {
+func TestEnvironmentsRemove_PrintsRun(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbEnvStop, events.RunView{ID: "k3f9", Title: "remove review"})
+	got := runCLI(t, "environments", "remove", "review", "-m", "merged")
+	if r := lastRequest[events.StopEnvironment](f, events.VerbEnvStop); got.code != 0 || !r.Remove || r.Reason != "merged" || r.ID == "" || !strings.Contains(got.out, "run k3f9 does it: remove review") {
 		t.Errorf("exit %d, asked %+v\n%s%s", got.code, r, got.out, got.stderr)
 	}
 }

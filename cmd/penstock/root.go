@@ -18,34 +18,34 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// app is one invocation of the binary: where it reads and writes, and the
-// flags that every command has.
+// app holds the state of one invocation: its standard streams, server connection and
+// global flags.
 type app struct {
-	stdin          io.Reader
-	stdout, stderr io.Writer
-	now            func() time.Time
-	attended       bool                     // a person sits at a terminal, and can be asked
-	typed          *bufio.Reader            // what the person types, from the first question on
-	local          *place                   // the server on this machine that was found
-	toldError      string                   // the error that was shown last, of an event
-	conn           *bus.Conn                // to the server, from the first request on
-	cred           *bus.Credential          // with which it was made
-	ending         *events.EndingCredential // the credential in use, where it ends soon
+	stdin              io.Reader
+	stdout, stderr     io.Writer
+	now                func() time.Time
+	interactive        bool                     // stdin and stderr are a terminal, so prompts are allowed
+	promptReader       *bufio.Reader            // buffers stdin; created by the first prompt
+	discoveredServer   *credentialLocation      // cached result of findLocalServer
+	lastEventError     string                   // most recently printed event error
+	conn               *bus.Conn                // opened by the first request
+	cred               *bus.Credential          // the credential that conn uses
+	expiringCredential *events.EndingCredential // set if cred expires soon
 
-	credential string        // --credential
-	data       string        // --data
-	output     string        // --output
-	timeout    time.Duration // --timeout; 0 is the command's default
+	credentialFlag string        // --credential
+	dataFlag       string        // --data
+	output         string        // --output
+	timeout        time.Duration // --timeout; 0 means the command's default
 }
 
 func newApp(stdin io.Reader, stdout, stderr io.Writer) *app {
-	return &app{stdin: stdin, stdout: stdout, stderr: stderr, now: time.Now, attended: terminal(stdin) && terminal(stderr)}
+	return &app{stdin: stdin, stdout: stdout, stderr: stderr, now: time.Now, interactive: isTerminal(stdin) && isTerminal(stderr)}
 }
 
-// commands is the list of all commands, in the groups of the help text. A
-// command that is added goes into its group here; a test writes it to docs/cli.md.
-// Its file has its name, or that of a neighbour in this list.
-func (a *app) commands() map[string][]*cobra.Command {
+// commandsByGroup returns all top-level commandsByGroup, keyed by help group. Add new
+// commandsByGroup here; a test generates their entries in docs/cli.md. Each command is
+// defined in the file with its name or that of a related command.
+func (a *app) commandsByGroup() map[string][]*cobra.Command {
 	return map[string][]*cobra.Command{
 		"runs": {a.runCommand(), a.runsCommand(), a.getCommand(), a.watchCommand(), a.logsCommand(), a.artifactCommand(), a.whyCommand(),
 			a.approveCommand(), a.rejectCommand(), a.requestChangesCommand(), a.withdrawCommand(), a.delegateCommand(), a.escalateCommand(), a.authorsCommand(),
@@ -57,15 +57,15 @@ func (a *app) commands() map[string][]*cobra.Command {
 	}
 }
 
-var groups = []*cobra.Group{
+var helpGroups = []*cobra.Group{
 	{ID: "runs", Title: "Runs:"},
 	{ID: "definitions", Title: "Definitions:"},
 	{ID: "events", Title: "Events and audit:"},
 	{ID: "server", Title: "Server and workers:"},
 }
 
-// root builds the command tree.
-func (a *app) root() *cobra.Command {
+// rootCommand builds the command tree.
+func (a *app) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "penstock",
 		Short: "Take changes to production with checks and approvals",
@@ -79,31 +79,31 @@ the tasks, and every decision is recorded.`,
 		SilenceUsage:      true,
 		SilenceErrors:     true,
 		RunE:              func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-		PersistentPreRunE: a.checkFlags,
+		PersistentPreRunE: a.validateGlobalFlags,
 	}
 	root.SetIn(a.stdin)
 	root.SetOut(a.stdout)
 	root.SetErr(a.stderr)
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		f := usagef("%s: %s", cmd.CommandPath(), flagText(err))
-		if near := nearFlag(cmd, err); near != "" {
+		f := usagef("%s: %s", cmd.CommandPath(), formatFlagError(err))
+		if near := suggestFlag(cmd, err); near != "" {
 			return f.withHint("did you mean --%s?", near)
 		}
 		return f.withHint("%s --help", cmd.CommandPath())
 	})
 	f := root.PersistentFlags()
-	f.StringVar(&a.credential, "credential", "", "credential `FILE` ($PENSTOCK_CREDENTIAL)")
-	f.StringVar(&a.data, "data", "", "data `DIR` of a server; uses its administrator's credential ($PENSTOCK_DATA)")
+	f.StringVar(&a.credentialFlag, "credential", "", "credential `FILE` ($PENSTOCK_CREDENTIAL)")
+	f.StringVar(&a.dataFlag, "data", "", "data `DIR` of a server; uses its administrator's credential ($PENSTOCK_DATA)")
 	f.StringVarP(&a.output, "output", "o", "text", "output `FORMAT`: text or json")
 	f.DurationVar(&a.timeout, "timeout", 0, "stop after this `DURATION` (default 15s; no limit for commands that follow events)")
 	_ = root.RegisterFlagCompletionFunc("output", func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
-		return outputs(cmd), cobra.ShellCompDirectiveNoFileComp
+		return outputFormats(cmd), cobra.ShellCompDirectiveNoFileComp
 	})
-	root.AddGroup(groups...)
+	root.AddGroup(helpGroups...)
 	root.SetHelpCommandGroupID("server")
 	root.SetCompletionCommandGroupID("server")
-	tree := a.commands()
-	for _, g := range groups {
+	tree := a.commandsByGroup()
+	for _, g := range helpGroups {
 		for _, c := range tree[g.ID] {
 			c.GroupID = g.ID
 			root.AddCommand(c)
@@ -111,16 +111,16 @@ the tasks, and every decision is recorded.`,
 	}
 	root.InitDefaultCompletionCmd()
 	for _, c := range root.Commands() {
-		if c.Name() == "completion" { // cobra's own, which takes any argument for help
-			c.Args, c.RunE = nil, needsCommand
+		if c.Name() == "completion" { // cobra's default prints help for any argument
+			c.Args, c.RunE = nil, requireSubcommand
 		}
 	}
-	a.declare(root)
+	a.configureArgsAndCompletion(root)
 	return root
 }
 
-// nearFlag is the flag of a command that was meant by one that it does not have.
-func nearFlag(cmd *cobra.Command, err error) string {
+// suggestFlag returns the flag closest to the unknown one in err, or "".
+func suggestFlag(cmd *cobra.Command, err error) string {
 	unknown, ok := errors.AsType[*pflag.NotExistError](err)
 	if !ok {
 		return ""
@@ -134,36 +134,36 @@ func nearFlag(cmd *cobra.Command, err error) string {
 	return workflows.Nearest(unknown.GetSpecifiedName(), names)
 }
 
-// flagText is an error of a flag without the name of the function that read it.
-func flagText(err error) string {
-	n, ok := errors.AsType[*strconv.NumError](err)
+// formatFlagError returns a flag error's message without strconv's function name.
+func formatFlagError(err error) string {
+	numErr, ok := errors.AsType[*strconv.NumError](err)
 	if !ok {
 		return err.Error()
 	}
-	return strings.Replace(err.Error(), n.Error(), "not a number that fits", 1)
+	return strings.Replace(err.Error(), numErr.Error(), "not a number that fits", 1)
 }
 
 // execute runs the command line args and returns the exit code.
 func (a *app) execute(ctx context.Context, args []string) int {
 	if wantsJSON(args) {
-		a.output = "json" // so that an error in the flags themselves is JSON too
+		a.output = "json" // report flag parsing errors as JSON too
 	}
 	format := a.output
-	root := a.root()
+	root := a.rootCommand()
 	if n := len(args); n > 1 && args[0] == "init" && args[n-1] == "--from" {
-		args = append(args[:n-1:n-1], "--from=list") // who does not know a name wants to see them
+		args = append(args[:n-1:n-1], "--from=list") // list the starters if no name is given
 	}
 	root.SetArgs(args)
 	defer a.disconnect()
 	err := root.ExecuteContext(ctx)
-	a.warnOfEnd()
+	a.warnIfCredentialExpiring()
 	if err == nil {
 		return exitOK
 	}
 	if format == "json" {
 		a.output = format
 	}
-	return a.print(asFailure(ctx, err))
+	return a.printFailure(asFailure(ctx, err))
 }
 
 func wantsJSON(args []string) bool {
@@ -180,29 +180,30 @@ func wantsJSON(args []string) bool {
 	return false
 }
 
-// outputsAnnotation lists the formats that a command knows, where they are
-// not text and json.
+// outputsAnnotation is the command annotation that lists supported output formats
+// other than the default of text and json.
 const outputsAnnotation = "outputs"
 
-func outputs(cmd *cobra.Command) []string {
+func outputFormats(cmd *cobra.Command) []string {
 	if list := cmd.Annotations[outputsAnnotation]; list != "" {
 		return strings.Split(list, ",")
 	}
 	return []string{"text", "json"}
 }
 
-func (a *app) checkFlags(cmd *cobra.Command, _ []string) error {
-	if a.credential != "" && a.data != "" {
+func (a *app) validateGlobalFlags(cmd *cobra.Command, _ []string) error {
+	if a.credentialFlag != "" && a.dataFlag != "" {
 		return usagef("use either --credential or --data")
 	}
-	if known := outputs(cmd); !slices.Contains(known, a.output) {
+	if known := outputFormats(cmd); !slices.Contains(known, a.output) {
 		return usagef("--output %q: %s knows %s", a.output, cmd.CommandPath(), strings.Join(known, ", "))
 	}
 	return nil
 }
 
-// calledOtherwise are words that people try, with the commands that do it.
-var calledOtherwise = map[string]string{
+// commandHints maps names that users often try as commands to hints about the real
+// commands.
+var commandHints = map[string]string{
 	"deploy":  "runs deploy: penstock run WORKFLOW\nto go back to the previous version: penstock rollback ENVIRONMENT",
 	"hold":    "penstock environments hold ENVIRONMENT, or of a run: penstock pause RUN",
 	"ps":      "penstock runs, penstock environments, or penstock status",
@@ -212,10 +213,10 @@ var calledOtherwise = map[string]string{
 	"unhold":  "penstock environments unhold ENVIRONMENT, or of a run: penstock resume RUN",
 }
 
-// unknownCommand says what was meant, where that can be guessed.
-func unknownCommand(cmd *cobra.Command, name string) error {
+// unknownCommandError returns a usage error with a suggestion, if there is one.
+func unknownCommandError(cmd *cobra.Command, name string) error {
 	f := usagef("%s has no command %q", cmd.CommandPath(), name)
-	if hint := calledOtherwise[name]; hint != "" && !cmd.HasParent() {
+	if hint := commandHints[name]; hint != "" && !cmd.HasParent() {
 		return f.withHint("%s", hint)
 	}
 	if near := cmd.SuggestionsFor(name); len(near) > 0 {
@@ -224,15 +225,15 @@ func unknownCommand(cmd *cobra.Command, name string) error {
 	return f.withHint("%s --help lists them", cmd.CommandPath())
 }
 
-// group makes a command that only holds others.
-func group(use, short string, sub ...*cobra.Command) *cobra.Command {
-	c := &cobra.Command{Use: use, Short: short, RunE: needsCommand}
+// newParentCommand returns a command that only groups subcommands.
+func newParentCommand(use, short string, sub ...*cobra.Command) *cobra.Command {
+	c := &cobra.Command{Use: use, Short: short, RunE: requireSubcommand}
 	c.AddCommand(sub...)
 	return c
 }
 
-// needsCommand is what a command does that only holds others.
-func needsCommand(cmd *cobra.Command, _ []string) error {
+// requireSubcommand is the handler of a parent command. It returns a usage error.
+func requireSubcommand(cmd *cobra.Command, _ []string) error {
 	var names []string
 	for _, s := range cmd.Commands() {
 		names = append(names, s.Name())
@@ -240,17 +241,18 @@ func needsCommand(cmd *cobra.Command, _ []string) error {
 	return usagef("%s needs one of: %s", cmd.CommandPath(), strings.Join(names, ", ")).withHint("%s --help", cmd.CommandPath())
 }
 
-// args checks the number of arguments against names such as "RUN" or "[STATE]".
-func args(names ...string) cobra.PositionalArgs {
-	least := len(slices.DeleteFunc(slices.Clone(names), func(n string) bool { return strings.HasPrefix(n, "[") }))
+// expectArgs returns a validator that checks the number of arguments against
+// placeholders such as "RUN" or "[STATE]".
+func expectArgs(names ...string) cobra.PositionalArgs {
+	required := len(slices.DeleteFunc(slices.Clone(names), func(n string) bool { return strings.HasPrefix(n, "[") }))
 	return func(cmd *cobra.Command, given []string) error {
 		switch {
-		case len(given) < least:
+		case len(given) < required:
 			return usagef("%s needs %s", cmd.CommandPath(), names[len(given)]).withHint("%s", cmd.UseLine())
 		case len(given) > len(names):
 			extra, hint := given[len(names)], cmd.UseLine()
 			if cmd.Flags().Lookup("input") != nil && strings.Contains(extra, "=") {
-				hint = "--input " + shellWord(extra)
+				hint = "--input " + shellQuote(extra)
 			}
 			return usagef("%s: unexpected argument %q", cmd.CommandPath(), extra).withHint("%s", hint)
 		}
@@ -258,7 +260,7 @@ func args(names ...string) cobra.PositionalArgs {
 	}
 }
 
-// note writes a line for people to stderr.
-func (a *app) note(format string, args ...any) {
+// printNote writes an informational line to stderr.
+func (a *app) printNote(format string, args ...any) {
 	fmt.Fprintf(a.stderr, format+"\n", args...)
 }

@@ -51,32 +51,32 @@ starting the same run twice has no effect.`,
 			if err != nil {
 				return err
 			}
-			hidden, err := a.readSecrets(*secrets)
+			secretInputs, err := a.readSecrets(*secrets)
 			if err != nil {
 				return err
 			}
-			for name, value := range hidden {
+			for name, value := range secretInputs {
 				values[name] = value
 			}
-			start := events.StartRun{ID: cmp.Or(id, record.Derive(commandID())), Workflow: arg[0], Inputs: values}
+			start := events.StartRun{ID: cmp.Or(id, record.Derive(newCommandID())), Workflow: arg[0], Inputs: values}
 			var run events.RunView
-			answer, err := askWith(cmd.Context(), a, events.VerbStart, start, start.Inputs, &run)
+			answer, err := sendRequestWithSecrets(cmd.Context(), a, events.VerbStart, start, start.Inputs, &run)
 			if err != nil {
-				return a.startHint(cmd.Context(), err, start)
+				return a.withRunStartHint(cmd.Context(), err, start)
 			}
-			a.warnOfShown(inputs, run)
+			a.warnAboutSecretArgs(inputs, run)
 			if wait || exitStatus {
-				a.startedNote(answer, run)
-				return a.watch(cmd.Context(), run.ID, exitStatus)
+				a.printRunStarted(answer, run)
+				return a.watchRun(cmd.Context(), run.ID, exitStatus)
 			}
-			return show(a, run, func(events.RunView) {
-				a.startedNote(answer, run)
+			return printResult(a, run, func(events.RunView) {
+				a.printRunStarted(answer, run)
 				fmt.Fprintln(a.stdout, run.ID)
-				a.note("hint: penstock watch %s", run.ID)
+				a.printNote("hint: penstock watch %s", run.ID)
 			})
 		},
 	}
-	secrets = secretFlag(cmd)
+	secrets = addSecretFlag(cmd)
 	f := cmd.Flags()
 	f.StringArrayVarP(&inputs, "input", "i", nil, "an input as `NAME=VALUE`; repeatable")
 	f.StringVar(&file, "inputs", "", "JSON `FILE` with inputs, - for stdin")
@@ -86,32 +86,34 @@ starting the same run twice has no effect.`,
 	return cmd
 }
 
-// warnOfShown warns of secret inputs that were given as arguments.
-func (a *app) warnOfShown(pairs []string, run events.RunView) {
+// warnAboutSecretArgs warns about secret inputs that were passed as command-line
+// arguments.
+func (a *app) warnAboutSecretArgs(pairs []string, run events.RunView) {
 	for _, pair := range pairs {
 		name, value, _ := strings.Cut(pair, "=")
 		if kept, ok := run.Inputs[name].(string); ok && kept != value && strings.HasPrefix(kept, "(secret ") {
-			a.note("warning: %s is secret, but other users of this host can see program arguments: use --secret %s=FILE, or leave it out to be asked", oneLine(name), oneLine(name))
+			a.printNote("warning: %s is secret, but other users of this host can see program arguments: use --secret %s=FILE, or leave it out to be asked", oneLine(name), oneLine(name))
 		}
 	}
 }
 
-// missingInput finds the first input that a refusal says is missing.
-var missingInput = regexp.MustCompile(`input "([^"]+)"( \([^)]+\)+)? is missing`)
+// missingInputPattern extracts the name of the first missing input from the server's
+// error message.
+var missingInputPattern = regexp.MustCompile(`input "([^"]+)"( \([^)]+\)+)? is missing`)
 
-// startHint says what was meant by the name of a workflow that is not there, or
-// by a commit that is not given in full, and how to give a missing input.
-func (a *app) startHint(ctx context.Context, err error, start events.StartRun) error {
+// withRunStartHint adds a hint to an error from starting a run: a similar workflow
+// name, the flag for a missing input, or the full hash of an abbreviated commit.
+func (a *app) withRunStartHint(ctx context.Context, err error, start events.StartRun) error {
 	f := asFailure(ctx, err)
-	if f.exit == exitNotFound {
+	if f.exitCode == exitNotFound {
 		if near := workflows.Nearest(start.Workflow, completeWorkflows(ctx, a, nil)); near != "" {
 			return f.withHint("did you mean %s?", near)
 		}
 	}
-	if f.exit != exitUsage {
+	if f.exitCode != exitUsage {
 		return f
 	}
-	if found := missingInput.FindStringSubmatch(f.message); found != nil {
+	if found := missingInputPattern.FindStringSubmatch(f.message); found != nil {
 		value := "VALUE"
 		if found[1] == "commit" {
 			value = "$(git rev-parse HEAD)"
@@ -123,23 +125,23 @@ func (a *app) startHint(ctx context.Context, err error, start events.StartRun) e
 		if text == "" || strings.HasPrefix(text, "-") || !strings.Contains(f.message, strconv.Quote(text)+" does not match the pattern") {
 			continue
 		}
-		if full := git(".", "rev-parse", "--verify", "--quiet", text+"^{commit}"); full != "" {
-			return f.withHint("the whole hash: --input %s=%s\ngit rev-parse %s gives it", name, full, shellWord(text))
+		if full := gitOutput(".", "rev-parse", "--verify", "--quiet", text+"^{commit}"); full != "" {
+			return f.withHint("the whole hash: --input %s=%s\ngit rev-parse %s gives it", name, full, shellQuote(text))
 		}
 	}
 	return f
 }
 
-func (a *app) startedNote(answer events.Answer, run events.RunView) {
+func (a *app) printRunStarted(answer events.Answer, run events.RunView) {
 	verb := "started"
 	if answer.Status == events.StatusAlready {
 		verb = "was started before:"
 	}
-	a.note("%s run %s of %s", verb, oneLine(run.ID), oneLine(run.Workflow))
+	a.printNote("%s run %s of %s", verb, oneLine(run.ID), oneLine(run.Workflow))
 }
 
-// readInputs reads the JSON object in file, if any, and puts the NAME=VALUE
-// pairs over it, as text.
+// readInputs reads the JSON object in file, if any, and overrides its fields with
+// the NAME=VALUE pairs, as strings.
 func (a *app) readInputs(file string, pairs []string) (map[string]any, error) {
 	inputs := map[string]any{}
 	if file != "" {
@@ -148,7 +150,7 @@ func (a *app) readInputs(file string, pairs []string) (map[string]any, error) {
 			return nil, err
 		}
 		if bytes.HasPrefix(p, []byte("\xff\xfe")) || bytes.HasPrefix(p, []byte("\xfe\xff")) {
-			a.note("--inputs %s is read as UTF-16", file)
+			a.printNote("--inputs %s is read as UTF-16", file)
 		}
 		if err := events.DecodeJSON(p, &inputs); err != nil {
 			return nil, usagef("--inputs %s: not a JSON object: %s", file, err)
@@ -156,7 +158,7 @@ func (a *app) readInputs(file string, pairs []string) (map[string]any, error) {
 		if err := events.KeysOnce(p); err != nil {
 			return nil, usagef("--inputs %s: %s", file, err)
 		}
-		if inputs == nil { // null, as jq gives for what is not there
+		if inputs == nil { // JSON null, which jq prints for a missing key
 			inputs = map[string]any{}
 		}
 	}

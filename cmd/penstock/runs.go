@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// statuses is what --status takes: where a run is, or how it ended.
-var statuses = []string{"running", "waiting", "done", events.Succeeded, events.Failed, events.Rejected,
+// runStatusFilters are the valid values of --status: run runStatusFilters and outcomes.
+var runStatusFilters = []string{"running", "waiting", "done", events.Succeeded, events.Failed, events.Rejected,
 	events.Expired, events.Cancelled, events.Superseded}
 
 func (a *app) runsCommand() *cobra.Command {
@@ -35,12 +35,12 @@ func (a *app) runsCommand() *cobra.Command {
 			if q.Limit < 1 || q.Limit > 1000 {
 				return usagef("--limit %d: want 1 to 1000", q.Limit)
 			}
-			if q.Status != "" && !slices.Contains(statuses, q.Status) {
-				return usagef("--status %q: want one of %s", q.Status, strings.Join(statuses, ", "))
+			if q.Status != "" && !slices.Contains(runStatusFilters, q.Status) {
+				return usagef("--status %q: want one of %s", q.Status, strings.Join(runStatusFilters, ", "))
 			}
 			if since != "" {
 				var err error
-				if q.Since, err = a.earlier(since); err != nil {
+				if q.Since, err = a.parsePastTime(since); err != nil {
 					return err
 				}
 			}
@@ -48,15 +48,15 @@ func (a *app) runsCommand() *cobra.Command {
 			var page, list events.RunList
 			for {
 				page = events.RunList{}
-				if _, err := a.ask(cmd.Context(), events.VerbList, q, &page); err != nil {
+				if _, err := a.sendRequest(cmd.Context(), events.VerbList, q, &page); err != nil {
 					return err
 				}
 				list.Runs = append(list.Runs, page.Runs...)
 				if list.Next = page.Next; page.Next == "" || !all && (!search || len(list.Runs) >= limit) {
-					list.Runs = nonNil(list.Runs) // a list in JSON, not null
-					return show(a, list, a.printRuns)
+					list.Runs = nonNil(list.Runs) // encode as [] rather than null
+					return printResult(a, list, a.printRuns)
 				}
-				if q.Cursor = page.Next; !all { // a search stops after some time
+				if q.Cursor = page.Next; !all { // the server limits search time, so a page may be short
 					q.Limit = limit - len(list.Runs)
 				}
 			}
@@ -72,12 +72,12 @@ func (a *app) runsCommand() *cobra.Command {
 	f.StringVar(&q.Environment, "environment", "", "only runs that have been in this `ENVIRONMENT` or want to enter it")
 	f.StringVar(&q.Text, "text", "", "only runs with this `TEXT` in their title, id or commit")
 	f.StringVar(&since, "since", "", "only runs started since this `TIME`: 2026-11-23, 2026-11-23T18:00:00Z, or 7d for the last 7 days")
-	_ = cmd.RegisterFlagCompletionFunc("status", cobra.FixedCompletions(statuses, cobra.ShellCompDirectiveNoFileComp))
+	_ = cmd.RegisterFlagCompletionFunc("status", cobra.FixedCompletions(runStatusFilters, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }
 
-// earlier reads a day, a time, or how long ago it was.
-func (a *app) earlier(s string) (time.Time, error) {
+// parsePastTime parses a date, a timestamp or a duration before now.
+func (a *app) parsePastTime(s string) (time.Time, error) {
 	for _, layout := range []string{time.DateOnly, time.RFC3339} {
 		if t, err := time.Parse(layout, s); err == nil {
 			return t.UTC(), nil
@@ -92,26 +92,26 @@ func (a *app) earlier(s string) (time.Time, error) {
 
 func (a *app) printRuns(list events.RunList) {
 	if len(list.Runs) == 0 {
-		a.note("no runs")
+		a.printNote("no runs")
 		return
 	}
-	t := table{head: []string{"RUN", "WORKFLOW", "STATUS", "STATE", "BY", "AGE", "DOING", "TITLE"}}
+	t := table{header: []string{"RUN", "WORKFLOW", "STATUS", "STATE", "BY", "AGE", "DOING", "TITLE"}}
 	for _, r := range list.Runs {
-		t.add(r.ID, r.Workflow, status(r), r.State, r.RequestedBy, short(a.now().Sub(r.StartedAt)), doing(r), r.Title+prefixed(": ", r.Message))
+		t.addRow(r.ID, r.Workflow, displayStatus(r), r.State, r.RequestedBy, formatDuration(a.now().Sub(r.StartedAt)), runActivity(r), r.Title+prefixIfSet(": ", r.Message))
 	}
 	t.print(a.stdout, "")
 	if list.Next != "" {
-		a.note("hint: there are more: --cursor %s, --limit, or --all", list.Next)
+		a.printNote("hint: there are more: --cursor %s, --limit, or --all", list.Next)
 	}
 }
 
-// doing is one word for what a run does until it is done.
-func doing(r events.RunView) string {
+// runActivity returns a short label for what an unfinished run is runActivity.
+func runActivity(r events.RunView) string {
 	if r.You {
 		return "needs you"
 	}
 	return cmp.Or(r.Doing, "-")
 }
 
-// status is one word for where a run is: its outcome when it is done.
-func status(r events.RunView) string { return cmp.Or(r.Outcome, r.Status) }
+// displayStatus returns a run's outcome if it has ended, and its displayStatus otherwise.
+func displayStatus(r events.RunView) string { return cmp.Or(r.Outcome, r.Status) }

@@ -5,8 +5,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// schemaFile is the name under which init writes the schema, for the line
-// "# yaml-language-server: $schema=" at the top of the files beside it.
+// schemaFile is the name of the schema file that init writes. The generated
+// definitions reference it in their "# yaml-language-server: $schema=" line.
 const schemaFile = "penstock.schema.json"
 
 func (a *app) schemaCommand() *cobra.Command {

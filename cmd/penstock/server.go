@@ -23,7 +23,7 @@ import (
 
 func (a *app) serverCommand() *cobra.Command {
 	o := engine.Options{}
-	var debug, forget bool
+	var debug, noRemember bool
 	var secret, oidcSecret string
 	cmd := &cobra.Command{
 		Use:   "server",
@@ -45,21 +45,21 @@ with the Git and SSH configuration of the server's user.`,
   penstock server --nats nats://nats-1:4222,nats://nats-2:4222 --creds /etc/penstock/creds   on a NATS cluster of your own
   penstock server --nats deployments/external.json            the same, with everything in a file`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			dir, err := a.serverDir()
+			dir, err := a.serverDataDir()
 			if err != nil {
 				return err
 			}
-			o.Dir, o.Log = dir, logger(a.stderr, debug)
-			if o.WebhookSecret, err = readSecret("--webhook-secret", secret); err != nil {
+			o.Dir, o.Log = dir, newLogger(a.stderr, debug)
+			if o.WebhookSecret, err = readSecretFile("--webhook-secret", secret); err != nil {
 				return err
 			}
-			if o.OIDC.Secret, err = readSecret("--oidc-secret-file", oidcSecret); err != nil {
+			if o.OIDC.Secret, err = readSecretFile("--oidc-secret-file", oidcSecret); err != nil {
 				return err
 			}
 			if (o.OIDC.Issuer == "") != (o.OIDC.Client == "") {
 				return usagef("--oidc-issuer and --oidc-client go together")
 			}
-			return a.serve(cmd.Context(), o, !forget)
+			return a.serve(cmd.Context(), o, !noRemember)
 		},
 	}
 	f := cmd.Flags()
@@ -80,19 +80,19 @@ with the Git and SSH configuration of the server's user.`,
 	f.StringVar(&o.TLSKey, "tls-key", "", "`FILE` with the key of that certificate")
 	f.StringVar(&o.TLSCA, "tls-ca", "", "`FILE` with the CA behind it, for credentials, if systems do not trust it by themselves")
 	f.StringVar(&o.Sync, "sync", "always", "when to sync records to disk: always, or lazy (a power cut loses up to two minutes)")
-	externalFlags(cmd, &o)
+	addExternalNATSFlags(cmd, &o)
 	f.Var((*byteSize)(&o.MaxStore), "max-store", "maximum `BYTES` of stored data, such as 20GiB (default: 80 % of the free disk at the first start; with your own NATS server, its limit)")
 	f.DurationVar(&o.KeepRecords, "keep-records", 24*time.Hour, "how long to keep the records of an ended run outside the audit log, which keeps them forever (negative: forever)")
 	f.DurationVar(&o.Heartbeat, "heartbeat", 0, "how often workers report (default 2s)")
 	f.DurationVar(&o.HeartbeatTimeout, "heartbeat-timeout", 0, "a worker is lost after this time without a report (default 20s)")
 	f.BoolVar(&debug, "debug", false, "log details")
-	f.BoolVar(&forget, "no-remember", false, "do not let other commands find this server automatically")
+	f.BoolVar(&noRemember, "no-remember", false, "do not let other commands find this server automatically")
 	return cmd
 }
 
-// externalFlags are those that say which NATS server is used instead of the
-// embedded one.
-func externalFlags(cmd *cobra.Command, o *engine.Options) {
+// addExternalNATSFlags adds the flags that select an external NATS server instead of
+// the embedded one.
+func addExternalNATSFlags(cmd *cobra.Command, o *engine.Options) {
 	f := cmd.Flags()
 	f.StringVar(&o.External, "nats", "", "`URL` or JSON FILE of a NATS server to use instead of the embedded one; URLs are separated by commas")
 	f.StringVar(&o.Creds, "creds", "", "`DIR` with ACCOUNT.creds for each of ENGINE, WORK_default, NOTIFY and EXT_default ($NATS_CREDS)")
@@ -101,11 +101,11 @@ func externalFlags(cmd *cobra.Command, o *engine.Options) {
 	f.BoolVar(&o.Strict, "strict", false, "refuse a NATS server that could lose acknowledged data: fewer than three copies, or not synced to disk")
 }
 
-// shortestSecret is how many characters a secret has at least.
-const shortestSecret = 16
+// minSecretLength is the minimum length of a secret read from a file.
+const minSecretLength = 16
 
-// readSecret reads a secret from a file; none when no file is named.
-func readSecret(flag, file string) (string, error) {
+// readSecretFile reads a secret from a file. It returns "" if file is empty.
+func readSecretFile(flag, file string) (string, error) {
 	if file == "" {
 		return "", nil
 	}
@@ -118,16 +118,17 @@ func readSecret(flag, file string) (string, error) {
 		return "", usagef("%s %s: %v", flag, file, err)
 	}
 	secret := strings.TrimSpace(string(text))
-	if len(secret) < shortestSecret {
-		return "", usagef("%s: the secret in %s has %d characters; it needs %d at least", flag, file, len(secret), shortestSecret).
+	if len(secret) < minSecretLength {
+		return "", usagef("%s: the secret in %s has %d characters; it needs %d at least", flag, file, len(secret), minSecretLength).
 			withHint("openssl rand -hex 32 > %s", file)
 	}
 	return secret, nil
 }
 
-// serverDir is the data directory: --data, $PENSTOCK_DATA, or the user's own.
-func (a *app) serverDir() (string, error) {
-	if dir := cmp.Or(a.data, os.Getenv("PENSTOCK_DATA")); dir != "" {
+// serverDataDir returns the server's data directory: --data, $PENSTOCK_DATA, or the
+// user's default.
+func (a *app) serverDataDir() (string, error) {
+	if dir := cmp.Or(a.dataFlag, os.Getenv("PENSTOCK_DATA")); dir != "" {
 		return filepath.Abs(dir)
 	}
 	if dir := os.Getenv("XDG_DATA_HOME"); dir != "" {
@@ -140,48 +141,49 @@ func (a *app) serverDir() (string, error) {
 	return filepath.Join(home, ".local", "share", "penstock"), nil
 }
 
-// serve runs an engine and says where it is. One that ends because a stream
-// of its store takes nothing more is started again: that is what mends it,
-// as soon as the disk lets it.
+// serve runs an engine and prints its addresses. If the engine exits because a
+// stream in its store stopped accepting writes, serve restarts it with backoff,
+// which recovers the store once the disk allows it.
 func (a *app) serve(ctx context.Context, o engine.Options, remember bool) error {
 	remembered := false
 	admin := filepath.Join(o.Dir, engine.AdminFile)
 	defer func() {
 		if remembered {
-			_ = serverEnded(admin) // else commands find out by asking
+			_ = markServerStopped(admin) // best effort: other commands also probe the server
 		}
 	}()
 	err := a.serveOnce(ctx, o, func(e *engine.Engine) error {
 		if remember {
 			if err := rememberServer(admin, o.Workflows...); err != nil {
-				a.remark(o.Log, "the server is not remembered for other commands: "+err.Error())
+				a.noteOrLog(o.Log, "the server is not remembered for other commands: "+err.Error())
 			} else {
 				remembered = true
 			}
 		}
-		return a.sayReady(e, o)
+		return a.printServerReady(e, o)
 	})
-	for pause := time.Second; errors.Is(err, engine.ErrFrozen) && ctx.Err() == nil; pause = min(2*pause, time.Minute) {
-		o.Log.Error("the engine is started again", "in", pause, "error", err)
+	for delay := time.Second; errors.Is(err, engine.ErrFrozen) && ctx.Err() == nil; delay = min(2*delay, time.Minute) {
+		o.Log.Error("the engine is started again", "in", delay, "error", err)
 		select {
-		case <-time.After(pause):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return nil
 		}
-		began := time.Now()
-		again := a.serveOnce(ctx, o, func(*engine.Engine) error { return nil })
-		if time.Since(began) > time.Hour { // it had recovered
-			pause = time.Second
+		start := time.Now()
+		restartErr := a.serveOnce(ctx, o, func(*engine.Engine) error { return nil })
+		if time.Since(start) > time.Hour { // the engine had recovered, so reset the backoff
+			delay = time.Second
 		}
-		if again == nil {
+		if restartErr == nil {
 			return nil
 		}
-		err = fmt.Errorf("%w: %w", engine.ErrFrozen, again) // whatever keeps it from starting now
+		err = fmt.Errorf("%w: %w", engine.ErrFrozen, restartErr) // keep retrying, whatever the new error is
 	}
 	return err
 }
 
-// serveOnce runs an engine until it ends; ready is called when it answers.
+// serveOnce runs an engine until it exits. It calls ready once the engine is
+// serving.
 func (a *app) serveOnce(ctx context.Context, o engine.Options, ready func(*engine.Engine) error) error {
 	o.Owned = true
 	e, err := engine.New(o)
@@ -192,20 +194,21 @@ func (a *app) serveOnce(ctx context.Context, o engine.Options, ready func(*engin
 	go func() { done <- e.Run(ctx) }()
 	select {
 	case err := <-done:
-		return startHint(stopped(ctx, err), o.Dir)
+		return withServerStartHint(ignoreCanceled(ctx, err), o.Dir)
 	case <-e.Ready():
 	}
 	if err := ready(e); err != nil {
 		return err
 	}
-	return stopped(ctx, <-done)
+	return ignoreCanceled(ctx, <-done)
 }
 
-// sayReady says where the engine is.
-func (a *app) sayReady(e *engine.Engine, o engine.Options) error {
+// printServerReady prints the engine's addresses, data directory and admin
+// credential.
+func (a *app) printServerReady(e *engine.Engine, o engine.Options) error {
 	info := e.Info()
 	admin := filepath.Join(o.Dir, engine.AdminFile)
-	if !fileExists(admin) { // another engine of the installation has it
+	if !fileExists(admin) { // another engine in the installation created it
 		admin = "none"
 	}
 	if a.output == "json" {
@@ -213,77 +216,79 @@ func (a *app) sayReady(e *engine.Engine, o engine.Options) error {
 			return err
 		}
 	} else {
-		fields(a.stdout, "", "Server", "ready", "NATS", info.NATS, "HTTP", cmp.Or(info.HTTP, "none"), "Data", o.Dir, "Credential", admin)
-		if terminal(a.stderr) && o.External == "" && o.Creds == "" && o.Context == "" { // else workers are users of that server
-			a.note("next: penstock worker --data %s", shellWord(o.Dir))
+		printFields(a.stdout, "", "Server", "ready", "NATS", info.NATS, "HTTP", cmp.Or(info.HTTP, "none"), "Data", o.Dir, "Credential", admin)
+		if isTerminal(a.stderr) && o.External == "" && o.Creds == "" && o.Context == "" { // with external NATS, workers need that server's credentials
+			a.printNote("next: penstock worker --data %s", shellQuote(o.Dir))
 		}
 	}
 	return nil
 }
 
-// remark tells something beside the log, and stands in it where nobody looks at
-// a terminal: there every line of standard error is the log's.
-func (a *app) remark(log *slog.Logger, text string) {
-	if terminal(a.stderr) {
-		a.note("%s", text)
+// noteOrLog prints text as a plain line on a terminal, and logs it otherwise, so
+// that redirected stderr contains only log records.
+func (a *app) noteOrLog(log *slog.Logger, text string) {
+	if isTerminal(a.stderr) {
+		a.printNote("%s", text)
 		return
 	}
 	log.Info(text)
 }
 
-// startHint says what to do about a data directory or an address that another
-// server has.
-func startHint(err error, dir string) error {
+// withServerStartHint adds a hint to an error caused by a data directory or address
+// that is already in use.
+func withServerStartHint(err error, dir string) error {
 	if err == nil {
 		return nil
 	}
-	f := &failure{exit: exitFailed, code: "failed", message: clean(err.Error())}
+	f := &failure{exitCode: exitFailed, code: "failed", message: stripControlChars(err.Error())}
 	switch {
 	case strings.Contains(err.Error(), "in use by another penstock server"):
-		return f.withHint("it is already running: penstock status --data %s", shellWord(dir))
+		return f.withHint("it is already running: penstock status --data %s", shellQuote(dir))
 	case strings.Contains(err.Error(), syscall.EADDRINUSE.Error()):
 		hint := "other addresses: --listen 127.0.0.1:4223 --http 127.0.0.1:8421"
-		for _, s := range answering(localServers()) {
-			hint = fmt.Sprintf("this server runs, and may have it: penstock status --data %s\n", shellWord(s.data())) + hint
+		for _, s := range reachableServers(listLocalServers()) {
+			hint = fmt.Sprintf("this server runs, and may have it: penstock status --data %s\n", shellQuote(s.dataDir())) + hint
 		}
 		return f.withHint("%s", hint)
 	}
 	return err
 }
 
-// stopped is nil for a server or worker that was asked to stop.
-func stopped(ctx context.Context, err error) error {
+// ignoreCanceled returns nil if err results from canceling ctx, as in a normal
+// shutdown, and err otherwise.
+func ignoreCanceled(ctx context.Context, err error) error {
 	if err == nil || errors.Is(err, context.Canceled) && ctx.Err() != nil {
 		return nil
 	}
 	return err
 }
 
-// logger writes lines for people on a terminal, JSON elsewhere.
-func logger(w io.Writer, debug bool) *slog.Logger {
+// newLogger returns a newLogger that writes text to a terminal and JSON otherwise.
+func newLogger(w io.Writer, debug bool) *slog.Logger {
 	level := slog.LevelInfo
 	if debug {
 		level = slog.LevelDebug
 	}
 	opts := &slog.HandlerOptions{Level: level}
-	if terminal(w) {
+	if isTerminal(w) {
 		return slog.New(slog.NewTextHandler(w, opts))
 	}
 	return slog.New(slog.NewJSONHandler(w, opts))
 }
 
-// hardStop ends the process at a second signal, for somebody who will not wait.
-func hardStop(ctx context.Context, w io.Writer) {
+// exitOnSecondSignal waits for ctx to be canceled, then exits immediately on the
+// next signal instead of draining.
+func exitOnSecondSignal(ctx context.Context, w io.Writer) {
 	<-ctx.Done()
 	ch := make(chan os.Signal, 1)
 	signal.Notify(ch, os.Interrupt, syscall.SIGTERM)
 	sig := <-ch
 	fmt.Fprintln(w, "stopped at once")
-	os.Exit(exitOf(sig))
+	os.Exit(exitCodeForSignal(sig))
 }
 
-// words splits a list that is given with commas.
-func words(s string) []string {
+// splitList splits a comma- or space-separated list.
+func splitList(s string) []string {
 	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
@@ -295,7 +300,7 @@ func (b *byteSize) String() string { return strconv.FormatInt(int64(*b), 10) }
 func (*byteSize) Type() string { return "bytes" }
 
 func (b *byteSize) Set(text string) error {
-	parse := units.FromHumanSize // GB are thousands
+	parse := units.FromHumanSize // decimal units: 1 GB is 10^9 bytes
 	if strings.Contains(strings.ToLower(text), "ib") {
 		parse = units.RAMInBytes
 	}

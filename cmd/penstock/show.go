@@ -18,17 +18,17 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// shownDefinition is the output of show as JSON.
-type shownDefinition struct {
+// showWorkflowOutput is the JSON output of penstock show for a workflow.
+type showWorkflowOutput struct {
 	events.DefinitionText
-	Expanded bool       `json:"expanded"`
-	Next     []nextTime `json:"next,omitempty"` // times of its schedules
+	Expanded bool           `json:"expanded"`
+	Next     []upcomingTime `json:"next,omitempty"` // upcoming schedule times
 }
 
-// shownPast is the output of show for a definition by its kind and name.
-type shownPast struct {
+// showVersionOutput is the JSON output of penstock show KIND/NAME.
+type showVersionOutput struct {
 	events.ShownDefinition
-	Next []nextTime `json:"next,omitempty"` // times of its schedules, windows and freezes, while it is in force
+	Next []upcomingTime `json:"next,omitempty"` // upcoming schedules, windows and freezes, if the version is active
 }
 
 func (a *app) showCommand() *cobra.Command {
@@ -56,28 +56,28 @@ penstock audit definitions lists them.`,
   penstock show penstock/ --name release --expanded | less
   penstock show Roles/people --at 2026-10-01
   penstock show Environment/production@ec68d5177f72`,
-		ValidArgsFunction: a.complete(completeShown),
+		ValidArgsFunction: a.completeArgs(completeShowArgs),
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			if q, ok := documentNamed(arg[0]); ok {
-				return a.showPast(cmd, q, at, expanded)
+			if q, ok := parseDefinitionRef(arg[0]); ok {
+				return a.showDefinitionVersion(cmd, q, at, expanded)
 			}
 			if at != "" {
 				return usagef("--at is for a definition by its kind and name, such as Workflow/%s", arg[0])
 			}
-			w, set, err := a.workflowFrom(cmd.Context(), arg[0], name)
-			if kind := kindIn(set, arg[0]); err != nil && kind != nil && !isFile(arg[0]) {
-				return a.printKind(kind)
+			w, set, err := a.loadWorkflow(cmd.Context(), arg[0], name)
+			if kind := findTaskKind(set, arg[0]); err != nil && kind != nil && !isFileArg(arg[0]) {
+				return a.printTaskKind(kind)
 			}
 			if err != nil {
 				return err
 			}
-			shown := shownDefinition{DefinitionText: textOf(set, w), Expanded: expanded}
+			shown := showWorkflowOutput{DefinitionText: workflowDefinitionText(set, w), Expanded: expanded}
 			if !expanded {
-				shown.Next = nextTimes(&workflows.Catalog{Workflows: map[string]*workflows.Workflow{w.Metadata.Name: w}}, a.now())
-			} else if shown.Text, err = writtenOut(set, w); err != nil { // without times: people keep and compare it
+				shown.Next = upcomingTimes(&workflows.Catalog{Workflows: map[string]*workflows.Workflow{w.Metadata.Name: w}}, a.now())
+			} else if shown.Text, err = expandWorkflowText(set, w); err != nil { // omit times, so that saved output can be compared
 				return err
 			}
-			return show(a, shown, a.printShown)
+			return printResult(a, shown, a.printWorkflow)
 		},
 	}
 	cmd.Flags().BoolVar(&expanded, "expanded", false, "add defaults, and what environments and policies require")
@@ -86,11 +86,11 @@ penstock audit definitions lists them.`,
 	return cmd
 }
 
-// documentNamed reads KIND/NAME and KIND/NAME@DIGEST. A file that is called so is a
-// file.
-func documentNamed(arg string) (q events.ShowDefinition, ok bool) {
+// parseDefinitionRef parses KIND/NAME or KIND/NAME@DIGEST. ok is false if arg has
+// another form or is an existing file.
+func parseDefinitionRef(arg string) (q events.ShowDefinition, ok bool) {
 	kind, rest, _ := strings.Cut(arg, "/")
-	q.Kind = kindNamed(kind)
+	q.Kind = canonicalKind(kind)
 	q.Name, q.Digest, _ = strings.Cut(rest, "@")
 	if q.Kind == "" || q.Name == "" || strings.Contains(rest, "/") {
 		return q, false
@@ -99,8 +99,8 @@ func documentNamed(arg string) (q events.ShowDefinition, ok bool) {
 	return q, errors.Is(err, fs.ErrNotExist)
 }
 
-// endOf reads --at: the end of a day, or a time.
-func endOf(at string) (time.Time, error) {
+// parseAtFlag parses --at: a timestamp, or a date, which means the end of that day.
+func parseAtFlag(at string) (time.Time, error) {
 	_, end, err := events.Period("", at)
 	if err != nil {
 		return end, usagef("--at: %v", err)
@@ -111,66 +111,66 @@ func endOf(at string) (time.Time, error) {
 	return end, nil
 }
 
-// showPast prints a definition that is in force, or was.
-func (a *app) showPast(cmd *cobra.Command, q events.ShowDefinition, at string, expanded bool) error {
+// showDefinitionVersion prints the active version of a definition or an earlier one.
+func (a *app) showDefinitionVersion(cmd *cobra.Command, q events.ShowDefinition, at string, expanded bool) error {
 	if expanded {
 		return usagef("--expanded is for a workflow in force, by its name alone, or in a file").withHint("penstock show %s --expanded", q.Name)
 	}
 	var err error
-	if q.At, err = endOf(at); err != nil {
+	if q.At, err = parseAtFlag(at); err != nil {
 		return err
 	}
-	var d shownPast
-	if _, err := a.ask(cmd.Context(), events.VerbShowDefinition, q, &d.ShownDefinition); err != nil {
+	var d showVersionOutput
+	if _, err := a.sendRequest(cmd.Context(), events.VerbShowDefinition, q, &d.ShownDefinition); err != nil {
 		return err
 	}
 	if d.Until == nil {
 		set, _ := parse.Look([]parse.File{{Name: d.File, Content: []byte(d.Text)}})
-		d.Next = nextTimes(set.Catalog(), a.now())
+		d.Next = upcomingTimes(set.Catalog(), a.now())
 	}
-	return show(a, d, func(shownPast) {
+	return printResult(a, d, func(showVersionOutput) {
 		a.printOrigin(d.DefinitionText)
-		force := "in force"
+		activePeriod := "in force"
 		if d.Since != nil {
-			force += " since " + stamp(*d.Since)
+			activePeriod += " since " + formatTime(*d.Since)
 		}
-		fmt.Fprintf(a.stdout, "# %s\n", join(force, until(d.Until)))
-		a.printNextTimes(d.Next)
-		fmt.Fprint(a.stdout, clean(d.Text))
+		fmt.Fprintf(a.stdout, "# %s\n", joinWords(activePeriod, formatUntil(d.Until)))
+		a.printUpcomingTimes(d.Next)
+		fmt.Fprint(a.stdout, stripControlChars(d.Text))
 	})
 }
 
-func documentIn(set *parse.Set, w *workflows.Workflow) parse.Document {
+func findWorkflowDocument(set *parse.Set, w *workflows.Workflow) parse.Document {
 	for _, d := range set.Documents {
 		if d.Kind == workflows.KindWorkflow && d.Name == w.Metadata.Name {
 			return d
 		}
 	}
-	return parse.Document{} // unreachable: what is in the catalog of a set is in the set
+	return parse.Document{} // unreachable: every workflow in a set's catalog has a document
 }
 
-func textOf(set *parse.Set, w *workflows.Workflow) events.DefinitionText {
-	d := documentIn(set, w)
+func workflowDefinitionText(set *parse.Set, w *workflows.Workflow) events.DefinitionText {
+	d := findWorkflowDocument(set, w)
 	return events.DefinitionText{Definition: events.Definition{Kind: d.Kind, Name: d.Name, Digest: d.Digest, File: d.Origin.Pos.File,
 		Source: d.Origin.Source, Commit: d.Origin.Commit, Author: d.Origin.Author}, Line: d.Origin.Pos.Line, Text: string(d.Source)}
 }
 
-func writtenOut(set *parse.Set, w *workflows.Workflow) (string, error) {
-	out, err := set.Annotate(documentIn(set, w), workflows.Expand(set.Catalog(), w))
+func expandWorkflowText(set *parse.Set, w *workflows.Workflow) (string, error) {
+	out, err := set.Annotate(findWorkflowDocument(set, w), workflows.Expand(set.Catalog(), w))
 	return string(out), err
 }
 
-// printShown prints a definition under a comment that says what it is.
-func (a *app) printShown(d shownDefinition) {
+// printWorkflow prints a workflow below a comment that identifies it.
+func (a *app) printWorkflow(d showWorkflowOutput) {
 	a.printOrigin(d.DefinitionText)
 	if d.Expanded {
 		fmt.Fprintf(a.stdout, "# In full. Lines marked with %q are not in the file.\n", strings.TrimSpace(parse.Added))
 	}
-	a.printNextTimes(d.Next)
-	fmt.Fprint(a.stdout, clean(d.Text))
+	a.printUpcomingTimes(d.Next)
+	fmt.Fprint(a.stdout, stripControlChars(d.Text))
 }
 
-// printOrigin prints comments that say what a definition is and where it came from.
+// printOrigin prints comments with a definition's identity and source.
 func (a *app) printOrigin(d events.DefinitionText) {
 	from := d.File
 	if d.Line > 1 {
@@ -182,74 +182,76 @@ func (a *app) printOrigin(d events.DefinitionText) {
 	case d.Source != "":
 		from += ", of " + d.Source
 	}
-	fmt.Fprintf(a.stdout, "# %s %s, %s, from %s\n", oneLine(d.Kind), oneLine(d.Name), digest(d.Digest), oneLine(from))
+	fmt.Fprintf(a.stdout, "# %s %s, %s, from %s\n", oneLine(d.Kind), oneLine(d.Name), shortDigest(d.Digest), oneLine(from))
 	if d.Commit != "" || d.Author != "" {
-		fmt.Fprintf(a.stdout, "# %s\n", oneLine(join(prefixed("commit ", d.Commit), prefixed("by ", d.Author))))
+		fmt.Fprintf(a.stdout, "# %s\n", oneLine(joinWords(prefixIfSet("commit ", d.Commit), prefixIfSet("by ", d.Author))))
 	}
 }
 
-// shownTimes is how many of the next times show prints for each key.
-const shownTimes = 5
+// maxUpcomingTimes is the number of upcoming times that show prints for each key.
+const maxUpcomingTimes = 5
 
-// nextTime is a time that a key of a definition gives, by the clock of its zone.
-type nextTime struct {
+// upcomingTime is an upcoming schedule firing, deployment window or freeze, in the
+// definition's time zone.
+type upcomingTime struct {
 	Key    string     `json:"key"`            // such as spec.windows.freeze
-	From   *time.Time `json:"from,omitempty"` // empty for an environment that is open already
+	From   *time.Time `json:"from,omitempty"` // nil for a window that is already open
 	To     *time.Time `json:"to,omitempty"`
 	Reason string     `json:"reason,omitempty"`
 }
 
-// nextTimes gives the next times of the workflows and environments of a catalog.
-func nextTimes(c *workflows.Catalog, now time.Time) (list []nextTime) {
+// upcomingTimes returns the upcoming times of a catalog's workflows and
+// environments.
+func upcomingTimes(c *workflows.Catalog, now time.Time) (list []upcomingTime) {
 	for _, w := range c.Workflows {
 		for i, t := range w.Spec.Triggers {
 			if t.Schedule != nil {
-				list = append(list, firings(fmt.Sprintf("spec.triggers[%d].schedule", i), t.Schedule, now)...)
+				list = append(list, upcomingFirings(fmt.Sprintf("spec.triggers[%d].schedule", i), t.Schedule, now)...)
 			}
 		}
 	}
 	for _, e := range c.Environments {
 		if e.Spec.Windows != nil {
-			list = append(list, openings(e.Spec.Windows, now)...)
+			list = append(list, upcomingWindows(e.Spec.Windows, now)...)
 		}
 	}
 	return list
 }
 
-func firings(key string, s *workflows.Schedule, now time.Time) (list []nextTime) {
+func upcomingFirings(key string, s *workflows.Schedule, now time.Time) (list []upcomingTime) {
 	loc, err := workflows.Zone(s.Timezone)
-	for at := now; err == nil && len(list) < shownTimes; {
+	for at := now; err == nil && len(list) < maxUpcomingTimes; {
 		if at, err = env.NextFiring(s, at); err == nil {
-			list = append(list, nextTime{Key: key, From: new(at.In(loc))})
+			list = append(list, upcomingTime{Key: key, From: new(at.In(loc))})
 		}
 	}
 	return list
 }
 
-// openings are the times in which an environment is open, freezes left out, and
-// those of its freezes.
-func openings(w *workflows.Windows, now time.Time) (list []nextTime) {
+// upcomingWindows returns an environment's next open periods, excluding freezes,
+// followed by its next freezes.
+func upcomingWindows(w *workflows.Windows, now time.Time) (list []upcomingTime) {
 	loc, err := workflows.Zone(w.Timezone)
 	if err != nil {
 		return nil
 	}
 	d := env.LookAt(w, now)
 	var from *time.Time
-	for len(w.Allow) > 0 && len(list) < shownTimes && !d.Until.IsZero() {
+	for len(w.Allow) > 0 && len(list) < maxUpcomingTimes && !d.Until.IsZero() {
 		change := d.Until.In(loc)
 		if d.Open {
-			list = append(list, nextTime{Key: "spec.windows.allow", From: from, To: &change})
+			list = append(list, upcomingTime{Key: "spec.windows.allow", From: from, To: &change})
 		}
 		from, d = &change, env.LookAt(w, change)
 	}
-	for _, f := range env.NextFreezes(w, now, shownTimes) {
-		list = append(list, nextTime{Key: "spec.windows.freeze", From: new(f.From.In(loc)), To: new(f.To.In(loc)), Reason: f.Reason})
+	for _, f := range env.NextFreezes(w, now, maxUpcomingTimes) {
+		list = append(list, upcomingTime{Key: "spec.windows.freeze", From: new(f.From.In(loc)), To: new(f.To.In(loc)), Reason: f.Reason})
 	}
 	return list
 }
 
-// printNextTimes prints them as comments.
-func (a *app) printNextTimes(list []nextTime) {
+// printUpcomingTimes prints the times as YAML comments.
+func (a *app) printUpcomingTimes(list []upcomingTime) {
 	const layout = "Mon 2006-01-02 15:04 -07:00"
 	key := ""
 	for _, t := range list {
@@ -264,12 +266,12 @@ func (a *app) printNextTimes(list []nextTime) {
 		if t.To != nil {
 			line += " to " + t.To.Format(layout)
 		}
-		fmt.Fprintf(a.stdout, "#   %s\n", line+prefixed(": ", oneLine(t.Reason)))
+		fmt.Fprintf(a.stdout, "#   %s\n", line+prefixIfSet(": ", oneLine(t.Reason)))
 	}
 }
 
-// kindView is a task kind as JSON.
-type kindView struct {
+// taskKindView is the JSON form of a task kind.
+type taskKindView struct {
 	Kind    string      `json:"kind"`
 	About   string      `json:"about,omitempty"`
 	Runs    string      `json:"runs"`
@@ -282,37 +284,38 @@ type fieldView struct {
 	Name     string `json:"name"`
 	Type     string `json:"type"`
 	Optional bool   `json:"optional,omitempty"`
-	Is       string `json:"is,omitempty"` // what it is for
+	Is       string `json:"is,omitempty"` // description
 }
 
-// kindIn gives the task kind of a name: one of the definitions, or a shipped one.
-func kindIn(set *parse.Set, name string) *workflows.TaskKind {
+// findTaskKind returns the named task kind, either defined in set or built in, or
+// nil.
+func findTaskKind(set *parse.Set, name string) *workflows.TaskKind {
 	if set != nil {
 		return set.Catalog().Kinds[name]
 	}
 	return workflows.ShippedKinds()[name]
 }
 
-func (a *app) printKind(k *workflows.TaskKind) error {
-	view := kindView{Kind: k.Metadata.Name, About: k.Metadata.Description, Runs: k.Spec.Runs,
-		Inputs:  fieldsOf(k.Spec.Inputs, func(name string) string { return workflows.ShippedInput(k.Metadata.Name, name) }),
-		Outputs: fieldsOf(k.Spec.Outputs, func(string) string { return "" })}
+func (a *app) printTaskKind(k *workflows.TaskKind) error {
+	view := taskKindView{Kind: k.Metadata.Name, About: k.Metadata.Description, Runs: k.Spec.Runs,
+		Inputs:  toFieldViews(k.Spec.Inputs, func(name string) string { return workflows.ShippedInput(k.Metadata.Name, name) }),
+		Outputs: toFieldViews(k.Spec.Outputs, func(string) string { return "" })}
 	if a.output == "json" {
 		return a.printJSON(view)
 	}
 	runs := map[string]string{events.RunsOnce: "must not run twice", events.RunsRepeatable: "may run twice"}[view.Runs]
-	fmt.Fprintf(a.stdout, "Task kind %s: %s\n", oneLine(view.Kind), oneLine(join(cmp.Or(view.About, "a worker of your own does it")+";", runs)))
+	fmt.Fprintf(a.stdout, "Task kind %s: %s\n", oneLine(view.Kind), oneLine(joinWords(cmp.Or(view.About, "a worker of your own does it")+";", runs)))
 	for _, part := range []struct {
 		name   string
 		fields []fieldView
 	}{{"INPUT", view.Inputs}, {"OUTPUT", view.Outputs}} {
-		t := table{head: []string{part.name, "TYPE", ""}}
+		t := table{header: []string{part.name, "TYPE", ""}}
 		for _, f := range part.fields {
 			typ := f.Type
 			if f.Optional {
 				typ += ", optional"
 			}
-			t.add(f.Name, typ, f.Is)
+			t.addRow(f.Name, typ, f.Is)
 		}
 		fmt.Fprintln(a.stdout)
 		t.print(a.stdout, "")
@@ -320,12 +323,12 @@ func (a *app) printKind(k *workflows.TaskKind) error {
 	return nil
 }
 
-// fieldsOf lists inputs or outputs, those that must be given first.
-func fieldsOf(declared map[string]string, is func(string) string) []fieldView {
+// toFieldViews converts declared inputs or outputs to views, required ones first.
+func toFieldViews(declared map[string]string, describe func(string) string) []fieldView {
 	list := []fieldView{}
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
 		typ, optional := strings.CutSuffix(declared[name], "?")
-		list = append(list, fieldView{name, typ, optional, is(name)})
+		list = append(list, fieldView{name, typ, optional, describe(name)})
 	}
 	slices.SortStableFunc(list, func(a, b fieldView) int {
 		if a.Optional == b.Optional {

@@ -9,34 +9,34 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// shownDay is how show writes a time of a day, with its offset.
-func shownDay(year int, month time.Month, day int, rest string) string {
+// formatShowDate returns a date in the format of penstock show, followed by rest.
+func formatShowDate(year int, month time.Month, day int, rest string) string {
 	return time.Date(year, month, day, 0, 0, 0, 0, time.UTC).Format("Mon 2006-01-02 ") + rest
 }
 
-func TestTheNextTimesOfASchedule(t *testing.T) {
+func TestShow_UpcomingScheduleTimes(t *testing.T) {
 	const trigger = "spec:\n  triggers: [{schedule: {cron: '0 9 1 7 *', timezone: Europe/Helsinki}}]\n"
-	got := penstockIn(t, strings.Replace(standing, "spec:\n", trigger, 1), "show", "-")
+	got := runCLIWithStdin(t, strings.Replace(activeWorkflowYAML, "spec:\n", trigger, 1), "show", "-")
 	want := "# next times of spec.triggers[0].schedule:\n"
 	for i := range 5 {
-		want += "#   " + shownDay(now.Year()+i, 7, 1, "09:00 +03:00\n")
+		want += "#   " + formatShowDate(now.Year()+i, 7, 1, "09:00 +03:00\n")
 	}
 	if got.code != exitOK || !strings.Contains(got.out, want) {
 		t.Errorf("got %+v, want %s", got, want)
 	}
 }
 
-func TestTheNextTimesOfEverySecondFriday(t *testing.T) {
+func TestShow_UpcomingBiweeklyTimes(t *testing.T) {
 	first := now.AddDate(0, 0, 30)
 	for first.Weekday() != time.Friday {
 		first = first.AddDate(0, 0, 1)
 	}
-	for range 2 { // the other phase, from a week later
+	for range 2 { // start a week later the second time, for the other phase
 		trigger := fmt.Sprintf("spec:\n  triggers: [{schedule: {cron: '0 9 * * *', rrule: 'FREQ=WEEKLY;INTERVAL=2;BYDAY=FR', from: '%s'}}]\n", first.Format(time.DateOnly))
-		got := penstockIn(t, strings.Replace(standing, "spec:\n", trigger, 1), "show", "-")
+		got := runCLIWithStdin(t, strings.Replace(activeWorkflowYAML, "spec:\n", trigger, 1), "show", "-")
 		want := "# next times of spec.triggers[0].schedule:\n"
 		for i := range 5 {
-			want += "#   " + shownDay(first.Year(), first.Month(), first.Day()+14*i, "09:00 +00:00\n")
+			want += "#   " + formatShowDate(first.Year(), first.Month(), first.Day()+14*i, "09:00 +00:00\n")
 		}
 		if got.code != exitOK || !strings.Contains(got.out, want) {
 			t.Errorf("got %+v, want %s", got, want)
@@ -45,8 +45,8 @@ func TestTheNextTimesOfEverySecondFriday(t *testing.T) {
 	}
 }
 
-func TestTheNextTimesOfAnEnvironment(t *testing.T) {
-	f := newFake(t)
+func TestShow_UpcomingWindowsAndFreezes(t *testing.T) {
+	f := newFakeEngine(t)
 	year := now.Year()
 	text := fmt.Sprintf(`apiVersion: penstock/v1
 kind: Environment
@@ -60,13 +60,13 @@ spec:
       - {rrule: 'FREQ=YEARLY;BYMONTH=7;BYMONTHDAY=1', for: 1d}
 `, year)
 	shown := events.ShownDefinition{DefinitionText: events.DefinitionText{Text: text, Definition: events.Definition{Kind: "Environment", Name: "production"}}}
-	f.gives(events.VerbShowDefinition, shown)
-	got := penstock(t, "show", "Environment/production").out
+	f.stubResults(events.VerbShowDefinition, shown)
+	got := runCLI(t, "show", "Environment/production").out
 	for _, want := range []string{
 		"# next times of spec.windows.allow:\n", " 16:00 +0",
 		"# next times of spec.windows.freeze:\n",
-		shownDay(year, 12, 18, "00:00 +02:00 to ") + shownDay(year, 12, 27, "00:00 +02:00: Christmas\n"),
-		shownDay(year+2, 7, 1, "00:00 +03:00 to ") + shownDay(year+2, 7, 2, "00:00 +03:00\n"),
+		formatShowDate(year, 12, 18, "00:00 +02:00 to ") + formatShowDate(year, 12, 27, "00:00 +02:00: Christmas\n"),
+		formatShowDate(year+2, 7, 1, "00:00 +03:00 to ") + formatShowDate(year+2, 7, 2, "00:00 +03:00\n"),
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%q is not in\n%s", want, got)
@@ -76,8 +76,8 @@ spec:
 		t.Errorf("there are %d times in\n%s", n, got)
 	}
 	shown.Until = &now
-	f.gives(events.VerbShowDefinition, shown)
-	if got := penstock(t, "show", "Environment/production").out; strings.Contains(got, "next times") {
+	f.stubResults(events.VerbShowDefinition, shown)
+	if got := runCLI(t, "show", "Environment/production").out; strings.Contains(got, "next times") {
 		t.Errorf("what is no longer in force has no next times:\n%s", got)
 	}
 }

@@ -16,49 +16,49 @@ func (a *app) statusCommand() *cobra.Command {
 		Example: `  penstock status
   penstock status -o json | jq '.workers[].kinds'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return report(cmd.Context(), a, events.VerbServer, nil, a.printStatus)
+			return fetchAndPrint(cmd.Context(), a, events.VerbServer, nil, a.printStatus)
 		},
 	}
 }
 
 func (a *app) printStatus(info events.ServerInfo) {
-	fields(a.stdout, "", "Not ready", info.NotReady, "Degraded", strings.Join(info.Degraded, "; "),
-		"Server", join(info.Instance, info.Version), "Started", a.moment(&info.StartedAt, "ago"),
-		"NATS", info.NATS, "HTTP", info.HTTP, "Data", info.Data, "Owner", ownerText(info),
+	printFields(a.stdout, "", "Not ready", info.NotReady, "Degraded", strings.Join(info.Degraded, "; "),
+		"Server", joinWords(info.Instance, info.Version), "Started", a.formatRelativeTime(&info.StartedAt, "ago"),
+		"NATS", info.NATS, "HTTP", info.HTTP, "Data", info.Data, "Owner", formatOwner(info),
 		"Runs", fmt.Sprintf("%d, of which %d wait for people", info.Runs, info.Waiting))
 	if len(info.Untold) > 0 {
-		a.printUntold([]string{"messages were not delivered, of " + strings.Join(info.Untold, ", ") + ": penstock why " + info.Untold[0]})
+		a.printUndelivered([]string{"messages were not delivered, of " + strings.Join(info.Untold, ", ") + ": penstock why " + info.Untold[0]})
 	}
 	if len(info.FlagDebts) > 0 {
-		fields(a.stdout, "", "Old flags", strings.Join(info.FlagDebts, ", ")+": everybody gets the same of them. penstock flags")
+		printFields(a.stdout, "", "Old flags", strings.Join(info.FlagDebts, ", ")+": everybody gets the same of them. penstock flags")
 	}
 	for _, c := range info.EndingCredentials {
-		fields(a.stdout, "", "Ends soon", fmt.Sprintf("%s %s, on %s: penstock auth %s renew %s", c.Kind, c.Name, a.moment(&c.ExpiresAt, "left"), c.Kind, shellWord(c.Name)))
+		printFields(a.stdout, "", "Ends soon", fmt.Sprintf("%s %s, on %s: penstock auth %s renew %s", c.Kind, c.Name, a.formatRelativeTime(&c.ExpiresAt, "left"), c.Kind, shellQuote(c.Name)))
 	}
 	a.printEngines(info.Engines)
 	a.printSources(info.Sources)
 	if len(info.Workers) == 0 {
-		a.note("no workers are connected, so no task starts\nhint: penstock worker")
+		a.printNote("no workers are connected, so no task starts\nhint: penstock worker")
 		return
 	}
-	t := table{head: []string{"WORKER", "POOL", "KINDS", "BUSY", "HOST", "VERSION", "SEEN"}}
+	t := table{header: []string{"WORKER", "POOL", "KINDS", "BUSY", "HOST", "VERSION", "SEEN"}}
 	for _, w := range info.Workers {
-		t.add(w.Worker, w.Pool, strings.Join(w.Kinds, ","), strconv.Itoa(w.Busy)+"/"+strconv.Itoa(w.Slots), w.Host, w.Version,
-			short(a.now().Sub(w.SeenAt))+" ago")
+		t.addRow(w.Worker, w.Pool, strings.Join(w.Kinds, ","), strconv.Itoa(w.Busy)+"/"+strconv.Itoa(w.Slots), w.Host, w.Version,
+			formatDuration(a.now().Sub(w.SeenAt))+" ago")
 	}
 	fmt.Fprintln(a.stdout)
 	t.print(a.stdout, "")
 	for _, w := range info.Workers {
 		if !w.Trusts(info.TaskKeys) {
-			a.note("worker %s takes no tasks, because its credential has an outdated signing key; create a new one with penstock auth worker add", w.Worker)
+			a.printNote("worker %s takes no tasks, because its credential has an outdated signing key; create a new one with penstock auth worker add", w.Worker)
 		}
 	}
 }
 
-// ownerText says which source may bring every definition.
-func ownerText(info events.ServerInfo) string {
+// formatOwner describes the source that owns the installation.
+func formatOwner(info events.ServerInfo) string {
 	switch {
-	case info.Owner == "" && info.Installation == "": // the answer of an earlier version
+	case info.Owner == "" && info.Installation == "": // response from an older server
 		return ""
 	case info.Wide == 1:
 		return "none. 1 permission allows more than its limits say: penstock access --wide"
@@ -72,11 +72,10 @@ func ownerText(info events.ServerInfo) string {
 	return info.Owner
 }
 
-// printEngines says which engines there are, when there are several or
-// something is wrong with one.
+// printEngines prints a table of engines if there are several or one has a problem.
 func (a *app) printEngines(engines []events.EngineInfo) {
-	t := table{head: []string{"ENGINE", "VERSION", "PARTITIONS", "DOES", "STATE"}}
-	wrong := false
+	t := table{header: []string{"ENGINE", "VERSION", "PARTITIONS", "DOES", "STATE"}}
+	hasProblem := false
 	for _, e := range engines {
 		state := []string{}
 		if e.Leaving {
@@ -92,40 +91,40 @@ func (a *app) printEngines(engines []events.EngineInfo) {
 		for _, name := range e.Folders {
 			state = append(state, "its copy of "+name+" is not what is in force")
 		}
-		wrong = wrong || len(state) > 0
+		hasProblem = hasProblem || len(state) > 0
 		if len(state) == 0 {
 			state = []string{"good"}
 		}
-		t.add(e.Instance, e.Version, strconv.Itoa(e.Partitions), strings.Join(e.Singletons, ","), strings.Join(state, "; "))
+		t.addRow(e.Instance, e.Version, strconv.Itoa(e.Partitions), strings.Join(e.Singletons, ","), strings.Join(state, "; "))
 	}
-	if len(engines) < 2 && !wrong {
+	if len(engines) < 2 && !hasProblem {
 		return
 	}
 	fmt.Fprintln(a.stdout)
 	t.print(a.stdout, "")
 }
 
-// printSources says how the sources of definitions are.
+// printSources prints the status of each definition source.
 func (a *app) printSources(sources []events.DefinitionSource) {
 	if len(sources) == 0 {
 		return
 	}
-	t := table{head: []string{"DEFINITIONS FROM", "COMMIT", "AUTHOR", "READ", "STATE"}}
+	t := table{header: []string{"DEFINITIONS FROM", "COMMIT", "AUTHOR", "READ", "STATE"}}
 	for _, src := range sources {
 		state := "good"
 		switch {
 		case src.Error != "":
-			state = join("not read since", a.moment(src.Since, "ago")) + ": " + src.Error
+			state = joinWords("not read since", a.formatRelativeTime(src.Since, "ago")) + ": " + src.Error
 		case src.Problems > 0:
-			state = count(src.Problems, "problem")
+			state = formatCount(src.Problems, "problem")
 		}
-		t.add(src.Source, commit(src.Commit), src.Author, a.moment(src.ReadAt, "ago"), state)
+		t.addRow(src.Source, shortCommit(src.Commit), src.Author, a.formatRelativeTime(src.ReadAt, "ago"), state)
 	}
 	fmt.Fprintln(a.stdout)
 	t.print(a.stdout, "")
 	for _, src := range sources {
 		if src.Problem != "" {
-			a.note("%s", oneLine(src.Problem))
+			a.printNote("%s", oneLine(src.Problem))
 		}
 	}
 }

@@ -27,33 +27,33 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// TestSurfaceKeepsWorking compares everything that others write against with
-// the lists in testdata/surface, a line for each thing. A line that is missing
-// is a broken promise: programs, scripts and files that use it stop working.
-// A line that is new must be added, so that it is kept from then on:
+// TestSurfaceKeepsWorking compares the public surface with the lists in
+// testdata/surface, which have one line per item. A missing line is a breaking
+// change for the programs, scripts and files that use it. A new line must be added
+// to the list, which protects it from then on:
 //
 //	UPDATE=1 go test ./cmd/penstock -run TestSurfaceKeepsWorking
 //
-// adds lines and removes none.
+// This command only adds lines; it never removes any.
 func TestSurfaceKeepsWorking(t *testing.T) {
 	for name, lines := range map[string]func(*testing.T) []string{
-		"commands": commandLines, "http": httpLines, "metrics": metricLines, "language": languageLines, "events": eventLines, "go": goLines,
+		"commands": commandSurface, "http": httpSurface, "metrics": metricSurface, "language": languageSurface, "events": eventSurface, "go": goSurface,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			keeps(t, filepath.Join("testdata", "surface", name+".txt"), lines(t))
+			checkSurface(t, filepath.Join("testdata", "surface", name+".txt"), lines(t))
 		})
 	}
 }
 
-func keeps(t *testing.T, file string, is []string) {
+func checkSurface(t *testing.T, file string, current []string) {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		t.Fatal(err)
 	}
 	promised := strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' })
-	missing, added := changes(promised, is)
+	missing, added := diffSurface(promised, current)
 	for _, line := range missing {
 		t.Errorf("%s promises what is missing or different: %s", file, line)
 	}
@@ -70,14 +70,14 @@ func keeps(t *testing.T, file string, is []string) {
 	}
 }
 
-// changes gives the lines that were promised and are missing, and those that
-// are new.
-func changes(promised, is []string) (missing, added []string) {
+// diffSurface returns the promised lines that are missing from current, and the
+// lines that are new.
+func diffSurface(promised, current []string) (missing, added []string) {
 	had, has := map[string]bool{}, map[string]bool{}
 	for _, line := range promised {
 		had[line] = true
 	}
-	for _, line := range is {
+	for _, line := range current {
 		if !had[line] && !has[line] {
 			added = append(added, line)
 		}
@@ -91,36 +91,36 @@ func changes(promised, is []string) (missing, added []string) {
 	return missing, added
 }
 
-// TestDefinitionsKeepWorking checks definition files as people have them, and
-// plays their scenarios. Files are added and never changed.
+// TestDefinitionsKeepWorking checks definition files from earlier releases and runs
+// their scenarios. Add new files; never change existing ones.
 func TestDefinitionsKeepWorking(t *testing.T) {
 	sets, err := filepath.Glob(filepath.Join("testdata", "surface", "definitions", "*"))
 	if err != nil || len(sets) == 0 {
 		t.Fatalf("no definitions: %v", err)
 	}
 	for _, dir := range sets {
-		if got := penstock(t, "check", dir); got.code != exitOK {
+		if got := runCLI(t, "check", dir); got.code != exitOK {
 			t.Errorf("check %s exits with %d: %s%s", dir, got.code, got.out, got.stderr)
 		}
 		if scenarios, _ := filepath.Glob(filepath.Join(dir, "*_test.yaml")); len(scenarios) == 0 {
 			continue
 		}
-		if got := penstock(t, "test", dir); got.code != exitOK {
+		if got := runCLI(t, "test", dir); got.code != exitOK {
 			t.Errorf("test %s exits with %d: %s%s", dir, got.code, got.out, got.stderr)
 		}
 	}
 }
 
-func TestBrokenPromisesAreFound(t *testing.T) {
-	missing, added := changes([]string{"run --id", "run --wait"}, []string{"run --wait", "run --until", "run --until"})
+func TestDiffSurface(t *testing.T) {
+	missing, added := diffSurface([]string{"run --id", "run --wait"}, []string{"run --wait", "run --until", "run --until"})
 	if !slices.Equal(missing, []string{"run --id"}) || !slices.Equal(added, []string{"run --until"}) {
 		t.Errorf("missing %q, added %q", missing, added)
 	}
 }
 
-// commandLines are commands, aliases, flags with their short forms, and
-// defaults that have a meaning of their own.
-func commandLines(*testing.T) (lines []string) {
+// commandSurface lists the commands, aliases, flags, shorthands and non-zero
+// defaults.
+func commandSurface(*testing.T) (lines []string) {
 	var walk func(*cobra.Command)
 	walk = func(c *cobra.Command) {
 		path := c.CommandPath()
@@ -151,17 +151,17 @@ func commandLines(*testing.T) (lines []string) {
 			}
 		}
 	}
-	walk(newApp(nil, nil, nil).root())
+	walk(newApp(nil, nil, nil).rootCommand())
 	return lines
 }
 
-// served is what a request without a token is answered.
-func served(t *testing.T, path string) []byte {
+// getUnauthenticated returns the API's response to a GET request without a token.
+func getUnauthenticated(t *testing.T, path string) []byte {
 	t.Helper()
 	stats := api.Stats{Frozen: map[string]error{events.StreamLog: errors.New("full")}, Workers: []events.WorkerInfo{{Hello: events.Hello{Kinds: []string{"build"}}}},
 		Sources: []events.DefinitionSource{{Source: "folder"}}, Engines: []events.EngineInfo{{Instance: "a"}}}
 	r := httptest.NewRequest("GET", path, nil)
-	r.RemoteAddr, r.Host = "127.0.0.1:1", "127.0.0.1" // metrics are for this host
+	r.RemoteAddr, r.Host = "127.0.0.1:1", "127.0.0.1" // metrics are served only to localhost
 	w := httptest.NewRecorder()
 	api.New(api.Options{Stats: func() api.Stats { return stats }}).ServeHTTP(w, r)
 	if w.Code != 200 {
@@ -170,53 +170,54 @@ func served(t *testing.T, path string) []byte {
 	return w.Body.Bytes()
 }
 
-// node is a part of an OpenAPI document.
-type node = map[string]any
+// jsonObject is an object in an OpenAPI document or JSON Schema.
+type jsonObject = map[string]any
 
-// below gives what lies below a node, by keys.
-func below(n node, keys ...string) node {
+// nestedObject returns the object at the path of keys.
+func nestedObject(n jsonObject, keys ...string) jsonObject {
 	for _, k := range keys {
-		n, _ = n[k].(node)
+		n, _ = n[k].(jsonObject)
 	}
 	return n
 }
 
-func httpLines(t *testing.T) (lines []string) {
-	var doc node
-	if err := json.Unmarshal(served(t, "/openapi.json"), &doc); err != nil {
+func httpSurface(t *testing.T) (lines []string) {
+	var doc jsonObject
+	if err := json.Unmarshal(getUnauthenticated(t, "/openapi.json"), &doc); err != nil {
 		t.Fatal(err)
 	}
-	for path, item := range below(doc, "paths") {
-		for method, operation := range item.(node) {
-			operation, request := operation.(node), strings.ToUpper(method)+" "+path
+	for path, item := range nestedObject(doc, "paths") {
+		for method, operation := range item.(jsonObject) {
+			operation, request := operation.(jsonObject), strings.ToUpper(method)+" "+path
 			lines = append(lines, request)
 			parameters, _ := operation["parameters"].([]any)
 			for _, p := range parameters {
-				p := p.(node)
+				p := p.(jsonObject)
 				line := fmt.Sprintf("%s takes %s %s", request, p["in"], p["name"])
-				lines = append(lines, line+": "+shape(below(p, "schema")))
+				lines = append(lines, line+": "+schemaTypeName(nestedObject(p, "schema")))
 				if p["required"] != true {
 					lines = append(lines, line+" or nothing")
 				}
 			}
-			for kind, body := range below(operation, "requestBody", "content") {
-				lines = append(lines, request+" takes "+kind+": "+shape(below(body.(node), "schema")))
+			for kind, body := range nestedObject(operation, "requestBody", "content") {
+				lines = append(lines, request+" takes "+kind+": "+schemaTypeName(nestedObject(body.(jsonObject), "schema")))
 			}
-			for status, response := range below(operation, "responses") {
+			for status, response := range nestedObject(operation, "responses") {
 				line := request + " answers " + status
 				lines = append(lines, line)
-				for kind, body := range below(response.(node), "content") {
-					lines = append(lines, line+" "+kind+": "+shape(below(body.(node), "schema")))
+				for kind, body := range nestedObject(response.(jsonObject), "content") {
+					lines = append(lines, line+" "+kind+": "+schemaTypeName(nestedObject(body.(jsonObject), "schema")))
 				}
 			}
 		}
 	}
-	for name, s := range below(doc, "components", "schemas") {
-		required, _ := s.(node)["required"].([]any)
-		for member, is := range below(s.(node), "properties") {
-			is, line := is.(node), name+" has "+member
-			lines = append(lines, line+": "+shape(is))
-			// Who sends an object may leave a member out; who reads it finds the others.
+	for name, s := range nestedObject(doc, "components", "schemas") {
+		required, _ := s.(jsonObject)["required"].([]any)
+		for member, is := range nestedObject(s.(jsonObject), "properties") {
+			is, line := is.(jsonObject), name+" has "+member
+			lines = append(lines, line+": "+schemaTypeName(is))
+			// Senders rely on optional members staying optional, and readers on required ones
+			// staying present.
 			if slices.Contains(required, any(member)) {
 				lines = append(lines, line+" always")
 			} else {
@@ -231,19 +232,19 @@ func httpLines(t *testing.T) (lines []string) {
 	return lines
 }
 
-// shape is the type of a JSON value in a word.
-func shape(s node) string {
+// schemaTypeName returns a short name for the type in a JSON Schema.
+func schemaTypeName(s jsonObject) string {
 	if ref, ok := s["$ref"].(string); ok {
 		return ref[strings.LastIndex(ref, "/")+1:]
 	}
-	names, _ := s["type"].([]any) // a value or null
+	names, _ := s["type"].([]any) // a nullable type
 	text := fmt.Sprint(s["type"])
 	if len(names) > 0 {
 		text = fmt.Sprint(names[0])
 	}
 	switch text {
 	case "array":
-		return "[]" + shape(below(s, "items"))
+		return "[]" + schemaTypeName(nestedObject(s, "items"))
 	case "<nil>":
 		return "any"
 	}
@@ -253,17 +254,17 @@ func shape(s node) string {
 	return text
 }
 
-func metricLines(t *testing.T) (lines []string) {
-	served := served(t, "/metrics")
+func metricSurface(t *testing.T) (lines []string) {
+	served := getUnauthenticated(t, "/metrics")
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (penstock_.*)$`).FindAllSubmatch(served, -1) {
 		lines = append(lines, string(m[1]))
 	}
 	return lines
 }
 
-// languageLines are the keys that definitions may have, and their values.
-func languageLines(t *testing.T) (lines []string) {
-	var doc node
+// languageSurface lists the keys allowed in definitions and their enum values.
+func languageSurface(t *testing.T) (lines []string) {
+	var doc jsonObject
 	if err := json.Unmarshal(schema.JSON, &doc); err != nil {
 		t.Fatal(err)
 	}
@@ -274,7 +275,7 @@ func languageLines(t *testing.T) (lines []string) {
 			for _, e := range v {
 				values(line, e)
 			}
-		case node:
+		case jsonObject:
 			for key, e := range v {
 				if list, ok := e.([]any); ok && key == "enum" {
 					for _, value := range list {
@@ -286,8 +287,8 @@ func languageLines(t *testing.T) (lines []string) {
 			}
 		}
 	}
-	for kind, d := range below(doc, "definitions") {
-		for key, v := range below(d.(node), "properties") {
+	for kind, d := range nestedObject(doc, "definitions") {
+		for key, v := range nestedObject(d.(jsonObject), "properties") {
 			lines = append(lines, kind+" "+key)
 			values(kind+" "+key, v)
 		}
@@ -295,8 +296,8 @@ func languageLines(t *testing.T) (lines []string) {
 	return lines
 }
 
-// eventLines are the types of events, and subjects as programs build them.
-func eventLines(*testing.T) (lines []string) {
+// eventSurface lists the event types and sample NATS subjects.
+func eventSurface(*testing.T) (lines []string) {
 	for _, typ := range events.Types() {
 		lines = append(lines, "type "+typ)
 	}
@@ -319,8 +320,8 @@ func eventLines(*testing.T) (lines []string) {
 
 const module = "github.com/penstock-cd/penstock"
 
-// goLines are what programs can refer to in the exported packages.
-func goLines(t *testing.T) (lines []string) {
+// goSurface lists the exported API of the public packages.
+func goSurface(t *testing.T) (lines []string) {
 	list := exec.Command("go", "list", "-export", "-deps", "-f", "{{if .Export}}{{.ImportPath}} {{.Export}}{{end}}", "./...")
 	list.Dir, list.Stderr = filepath.Join("..", ".."), new(bytes.Buffer)
 	out, err := list.Output()
@@ -346,18 +347,19 @@ func goLines(t *testing.T) (lines []string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		shown := aliases(pkg)
-		for _, line := range exported(pkg) {
+		shown := internalAliasReplacer(pkg)
+		for _, line := range describeExports(pkg) {
 			line = shown.Replace(line)
-			line = internal.ReplaceAllString(line, "internal.") // where such a type stands is nobody's business
+			line = internal.ReplaceAllString(line, "internal.") // an internal type's package is not part of the API
 			lines = append(lines, name+": "+strings.ReplaceAll(line, module+"/", ""))
 		}
 	}
 	return lines
 }
 
-// aliases gives internal types the names by which a package exports them.
-func aliases(pkg *types.Package) *strings.Replacer {
+// internalAliasReplacer returns a replacer from internal type names to the aliases
+// that pkg exports.
+func internalAliasReplacer(pkg *types.Package) *strings.Replacer {
 	var pairs []string
 	for _, name := range pkg.Scope().Names() {
 		object, ok := pkg.Scope().Lookup(name).(*types.TypeName)
@@ -371,9 +373,9 @@ func aliases(pkg *types.Package) *strings.Replacer {
 	return strings.NewReplacer(pairs...)
 }
 
-// exported describes each exported thing of a package in lines that stay the
-// same when something is added beside it.
-func exported(pkg *types.Package) (lines []string) {
+// describeExports describes each exported object of pkg, in lines that additions to
+// the package do not change.
+func describeExports(pkg *types.Package) (lines []string) {
 	add := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	for _, name := range pkg.Scope().Names() {
 		object := pkg.Scope().Lookup(name)
@@ -383,22 +385,22 @@ func exported(pkg *types.Package) (lines []string) {
 		switch o := object.(type) {
 		case *types.Const:
 			value := o.Val().ExactString()
-			if name == "CoreVersion" || name == "FormatVersion" { // these grow from release to release
+			if name == "CoreVersion" || name == "FormatVersion" { // these increase between releases
 				value = "a number"
 			}
 			add("const %s %s = %s", name, o.Type(), value)
 		case *types.Var:
-			add("var %s %s", name, unnamed(o.Type()))
+			add("var %s %s", name, formatType(o.Type()))
 		case *types.Func:
-			add("func %s%s", name, signature(o.Signature()))
+			add("func %s%s", name, formatSignature(o.Signature()))
 		case *types.TypeName:
-			exportedType(add, name, types.Unalias(o.Type()))
+			describeExportedType(add, name, types.Unalias(o.Type()))
 		}
 	}
 	return lines
 }
 
-func exportedType(add func(string, ...any), name string, t types.Type) {
+func describeExportedType(add func(string, ...any), name string, t types.Type) {
 	switch u := t.Underlying().(type) {
 	case *types.Struct:
 		add("type %s struct", name)
@@ -407,21 +409,21 @@ func exportedType(add func(string, ...any), name string, t types.Type) {
 			if !f.Exported() {
 				continue
 			}
-			add("type %s struct, %s %s", name, f.Name(), unnamed(f.Type()))
+			add("type %s struct, %s %s", name, f.Name(), formatType(f.Type()))
 			if key, _, _ := strings.Cut(reflect.StructTag(u.Tag(i)).Get("json"), ","); key != "" {
 				add("type %s struct, %s is %s in JSON", name, f.Name(), key)
 			}
 		}
-	case *types.Interface: // one more method breaks those who implement it
+	case *types.Interface: // adding a method breaks implementations
 		var methods []string
 		for m := range u.Methods() {
-			methods = append(methods, m.Name()+signature(m.Signature()))
+			methods = append(methods, m.Name()+formatSignature(m.Signature()))
 		}
 		slices.Sort(methods)
 		add("type %s interface { %s }", name, strings.Join(methods, "; "))
 		return
 	default:
-		add("type %s %s", name, unnamed(u))
+		add("type %s %s", name, formatType(u))
 	}
 	values := types.NewMethodSet(t)
 	for m := range types.NewMethodSet(types.NewPointer(t)).Methods() {
@@ -430,31 +432,31 @@ func exportedType(add func(string, ...any), name string, t types.Type) {
 			if values.Lookup(f.Pkg(), f.Name()) != nil {
 				star = ""
 			}
-			add("method (%s%s) %s%s", star, name, f.Name(), signature(f.Signature()))
+			add("method (%s%s) %s%s", star, name, f.Name(), formatSignature(f.Signature()))
 		}
 	}
 }
 
-// unnamed is a type without the names of parameters, which nobody refers to.
-func unnamed(t types.Type) string {
+// formatType formats a type without parameter names, which are not part of the API.
+func formatType(t types.Type) string {
 	switch t := t.(type) {
 	case *types.Signature:
-		return "func" + signature(t)
+		return "func" + formatSignature(t)
 	case *types.Pointer:
-		return "*" + unnamed(t.Elem())
+		return "*" + formatType(t.Elem())
 	case *types.Slice:
-		return "[]" + unnamed(t.Elem())
+		return "[]" + formatType(t.Elem())
 	case *types.Map:
-		return "map[" + unnamed(t.Key()) + "]" + unnamed(t.Elem())
+		return "map[" + formatType(t.Key()) + "]" + formatType(t.Elem())
 	}
 	return t.String()
 }
 
-func signature(s *types.Signature) string {
+func formatSignature(s *types.Signature) string {
 	tuple := func(t *types.Tuple) string {
 		var out []string
 		for v := range t.Variables() {
-			out = append(out, unnamed(v.Type()))
+			out = append(out, formatType(v.Type()))
 		}
 		return strings.Join(out, ", ")
 	}

@@ -53,10 +53,10 @@ the rules one at a time and lists changes that no scenario detects; with
   penstock test penstock/ --cover-min 90 --junit report.xml
   penstock test penstock/ --generate --out penstock/generated_test.yaml
   penstock test penstock/ --mutate`,
-		Args: needsFiles,
+		Args: requireFileArgs,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			defer exitAtSignal(cmd.Context())()
-			return a.test(f, arg)
+			defer exitOnSignal(cmd.Context())()
+			return a.runTests(f, arg)
 		},
 	}
 	flags := cmd.Flags()
@@ -71,7 +71,7 @@ the rules one at a time and lists changes that no scenario detects; with
 	return cmd
 }
 
-func (f *testFlags) check() (*regexp.Regexp, error) {
+func (f *testFlags) validate() (*regexp.Regexp, error) {
 	switch {
 	case f.coverMin < 0 || f.coverMin > 100:
 		return nil, usagef("--cover-min %d: a percentage is from 0 to 100", f.coverMin)
@@ -92,67 +92,67 @@ func (f *testFlags) check() (*regexp.Regexp, error) {
 	return only, nil
 }
 
-// tested is what came of a test.
-type tested struct {
+// testResults holds the results of penstock test.
+type testResults struct {
 	catalog  *workflows.Catalog
-	results  []*scenario.Result // in the order of the files
+	results  []*scenario.Result // in file order
 	coverage []*scenario.Coverage
 	failed   int
 
-	mutants   int // that were tried
+	mutants   int // number of mutants tried
 	survivors []*scenario.Mutant
 }
 
-func (a *app) test(f testFlags, arg []string) error {
-	only, err := f.check()
+func (a *app) runTests(f testFlags, arg []string) error {
+	only, err := f.validate()
 	if err != nil {
 		return err
 	}
-	files, unread, err := a.definitionFiles(arg)
+	files, unread, err := a.readDefinitionFiles(arg)
 	if err != nil {
 		return err
 	}
 	set, problems := parse.Files(files)
 	if problems = append(unread, problems...); parse.Failed(problems) {
-		return a.printChecked(files, set, problems)
+		return a.printCheckResult(files, set, problems)
 	}
-	t := playAll(set.Catalog(), only)
+	t := runScenarios(set.Catalog(), only)
 	if f.generate {
-		t.uncovered()
-		return a.generate(f, t)
+		t.addUntestedWorkflows()
+		return a.generateScenarios(f, t)
 	}
 	if n := len(set.Catalog().Scenarios); len(t.results) == 0 && n > 0 {
-		return usagef("--run %q matches none of the %s in %s", f.run, count(n, "scenario"), strings.Join(arg, ", ")).
+		return usagef("--run %q matches none of the %s in %s", f.run, formatCount(n, "scenario"), strings.Join(arg, ", ")).
 			withHint(`it is compared with "workflow: name"; penstock test -v lists them`)
 	}
 	if len(t.results) == 0 {
 		return usagef("there is no scenario in %s", strings.Join(arg, ", ")).withHint("a scenario is a document of kind Scenario; penstock init creates one")
 	}
 	if f.mutate && t.failed == 0 {
-		t.tryMutants()
+		t.runMutationTests()
 	}
 	if f.junit != "" {
 		if err := writeJUnit(f.junit, t); err != nil {
 			return err
 		}
 	}
-	if err := show(a, reportOf(t), func(testReport) { a.printTested(f, t) }); err != nil {
+	if err := printResult(a, newTestReport(t), func(testReport) { a.printTestResults(f, t) }); err != nil {
 		return err
 	}
-	return t.verdict(f)
+	return t.exitError(f)
 }
 
-// playAll plays the scenarios whose names fit on all processors; the results
-// are in the order of the files.
-func playAll(c *workflows.Catalog, only *regexp.Regexp) *tested {
+// runScenarios runs the scenarios that match filter in parallel. The results are in
+// file order.
+func runScenarios(c *workflows.Catalog, filter *regexp.Regexp) *testResults {
 	var list []*workflows.Scenario
 	for _, s := range c.Scenarios {
-		if only.MatchString(s.Spec.Workflow + ": " + s.Metadata.Name) {
+		if filter.MatchString(s.Spec.Workflow + ": " + s.Metadata.Name) {
 			list = append(list, s)
 		}
 	}
-	t := &tested{catalog: c, results: make([]*scenario.Result, len(list))}
-	onAll(len(list), func(i int) { t.results[i] = scenario.Play(c, list[i]) })
+	t := &testResults{catalog: c, results: make([]*scenario.Result, len(list))}
+	forEachParallel(len(list), func(i int) { t.results[i] = scenario.Play(c, list[i]) })
 	byName := map[string]*scenario.Coverage{}
 	for _, r := range t.results {
 		name := r.Scenario.Spec.Workflow
@@ -169,8 +169,8 @@ func playAll(c *workflows.Catalog, only *regexp.Regexp) *tested {
 	return t
 }
 
-// scenarios are those of a workflow that were played.
-func (t *tested) scenarios(workflow string) (list []*workflows.Scenario) {
+// scenariosFor returns the scenariosFor that were run for a workflow.
+func (t *testResults) scenariosFor(workflow string) (list []*workflows.Scenario) {
 	for _, r := range t.results {
 		if r.Scenario.Spec.Workflow == workflow {
 			list = append(list, r.Scenario)
@@ -179,8 +179,8 @@ func (t *tested) scenarios(workflow string) (list []*workflows.Scenario) {
 	return list
 }
 
-// uncovered adds the workflows that have no scenario yet.
-func (t *tested) uncovered() {
+// addUntestedWorkflows adds empty coverage for each workflow that has no scenario.
+func (t *testResults) addUntestedWorkflows() {
 	for name := range t.catalog.Workflows {
 		if !slices.ContainsFunc(t.coverage, func(c *scenario.Coverage) bool { return c.Workflow == name }) {
 			t.coverage = append(t.coverage, scenario.NewCoverage(t.catalog, name))
@@ -189,8 +189,8 @@ func (t *tested) uncovered() {
 	slices.SortFunc(t.coverage, func(a, b *scenario.Coverage) int { return strings.Compare(a.Workflow, b.Workflow) })
 }
 
-// onAll calls do for 0 … n-1 on all processors.
-func onAll(n int, do func(i int)) {
+// forEachParallel calls do for 0 to n-1, using all processors.
+func forEachParallel(n int, do func(i int)) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for range min(n, runtime.GOMAXPROCS(0)) {
@@ -203,13 +203,13 @@ func onAll(n int, do func(i int)) {
 	wg.Wait()
 }
 
-// verdict is the failure of the command, if it is one.
-func (t *tested) verdict(f testFlags) error {
+// exitError returns the command's failure, or nil if the tests passed.
+func (t *testResults) exitError(f testFlags) error {
 	if t.failed > 0 {
-		return &failure{exit: exitFailed, code: "failed", message: fmt.Sprintf("%d of %s failed", t.failed, count(len(t.results), "scenario"))}
+		return &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf("%d of %s failed", t.failed, formatCount(len(t.results), "scenario"))}
 	}
 	if f.strict && len(t.survivors) > 0 {
-		return &failure{exit: exitFailed, code: "unnoticed", message: fmt.Sprintf("%s in the rules that no scenario detects", count(len(t.survivors), "change"))}
+		return &failure{exitCode: exitFailed, code: "unnoticed", message: fmt.Sprintf("%s in the rules that no scenario detects", formatCount(len(t.survivors), "change"))}
 	}
 	var below []string
 	for _, c := range t.coverage {
@@ -218,7 +218,7 @@ func (t *tested) verdict(f testFlags) error {
 		}
 	}
 	if len(below) > 0 {
-		fail := &failure{exit: exitFailed, code: "uncovered", message: fmt.Sprintf("less than %d %% is covered: %s", f.coverMin, strings.Join(below, ", "))}
+		fail := &failure{exitCode: exitFailed, code: "uncovered", message: fmt.Sprintf("less than %d %% is covered: %s", f.coverMin, strings.Join(below, ", "))}
 		if !f.verbose {
 			return fail.withHint("-v shows what is not covered; --generate writes scenarios")
 		}
@@ -227,25 +227,25 @@ func (t *tested) verdict(f testFlags) error {
 	return nil
 }
 
-func percent(some, all int) int {
-	if all == 0 {
+func percent(part, total int) int {
+	if total == 0 {
 		return 100
 	}
-	return 100 * some / all
+	return 100 * part / total
 }
 
-// printTested tells people what came of it.
-func (a *app) printTested(f testFlags, t *tested) {
+// printTestResults prints the failed scenarios and the coverage table.
+func (a *app) printTestResults(f testFlags, t *testResults) {
 	for _, r := range t.results {
 		switch {
 		case !r.Passed():
-			a.printFailed(r)
+			a.printFailedScenario(r)
 		case f.verbose:
-			fmt.Fprintf(a.stdout, "%s  %s: %s (%s)\n", paint(a.stdout, "ok", "ok  "), r.Scenario.Spec.Workflow, oneLine(r.Scenario.Metadata.Name), endText(r))
-			a.printStory(r, "        ")
+			fmt.Fprintf(a.stdout, "%s  %s: %s (%s)\n", colorize(a.stdout, "ok", "ok  "), r.Scenario.Spec.Workflow, oneLine(r.Scenario.Metadata.Name), formatScenarioEnd(r))
+			a.printTimeline(r, "        ")
 		}
 	}
-	covered := table{head: []string{"WORKFLOW", "SCENARIOS", "PASSED", "STATES", "TRANSITIONS", "RULES", "COVERED"}}
+	covered := table{header: []string{"WORKFLOW", "SCENARIOS", "PASSED", "STATES", "TRANSITIONS", "RULES", "COVERED"}}
 	for _, c := range t.coverage {
 		passed := 0
 		for _, r := range t.results {
@@ -253,8 +253,8 @@ func (a *app) printTested(f testFlags, t *tested) {
 				passed++
 			}
 		}
-		covered.add(c.Workflow, fmt.Sprint(c.Scenarios), fmt.Sprint(passed), ofText(c.Count(scenario.SortState)),
-			ofText(c.Count(scenario.SortTransition)), ofText(c.Count(scenario.SortRule)), fmt.Sprintf("%d%%", percent(c.Count(""))))
+		covered.addRow(c.Workflow, fmt.Sprint(c.Scenarios), fmt.Sprint(passed), formatFraction(c.Count(scenario.SortState)),
+			formatFraction(c.Count(scenario.SortTransition)), formatFraction(c.Count(scenario.SortRule)), fmt.Sprintf("%d%%", percent(c.Count(""))))
 	}
 	covered.print(a.stdout, "")
 	if f.verbose {
@@ -265,13 +265,13 @@ func (a *app) printTested(f testFlags, t *tested) {
 	}
 }
 
-// generate writes scenarios for transitions that none takes yet. They go to
-// stdout or to a file, what is told of them to stderr.
-func (a *app) generate(f testFlags, t *tested) error {
+// generateScenarios writes scenarios for uncovered transitions to stdout or a file.
+// Notes about them go to stderr.
+func (a *app) generateScenarios(f testFlags, t *testResults) error {
 	var b bytes.Buffer
 	n, left := 0, 0
 	for _, c := range t.coverage {
-		for _, g := range scenario.Generate(t.catalog, c.Workflow, t.scenarios(c.Workflow), onAll) {
+		for _, g := range scenario.Generate(t.catalog, c.Workflow, t.scenariosFor(c.Workflow), forEachParallel) {
 			p, err := parse.EncodeScenario(g.Scenario)
 			if err != nil {
 				return err
@@ -285,16 +285,16 @@ func (a *app) generate(f testFlags, t *tested) error {
 		for _, it := range c.Items {
 			if !it.Covered && it.Sort != scenario.SortRule {
 				left++
-				a.note("%s: found no scenario for %s %s", it.Pos, it.Sort, oneLine(it.Name))
+				a.printNote("%s: found no scenario for %s %s", it.Pos, it.Sort, oneLine(it.Name))
 			}
 		}
 	}
 	switch {
 	case n == 0 && left == 0:
-		a.note("every state and transition is covered")
+		a.printNote("every state and transition is covered")
 		return nil
 	case n == 0:
-		return &failure{exit: exitFailed, code: "failed", message: "no scenario was found"}
+		return &failure{exitCode: exitFailed, code: "failed", message: "no scenario was found"}
 	case f.out == "":
 		_, err := a.stdout.Write(b.Bytes())
 		return err
@@ -305,55 +305,56 @@ func (a *app) generate(f testFlags, t *tested) error {
 		err = errors.Join(err, file.Close())
 	}
 	if err != nil {
-		return &failure{exit: exitFailed, code: "failed", message: err.Error()}
+		return &failure{exitCode: exitFailed, code: "failed", message: err.Error()}
 	}
-	a.note("wrote %s to %s", count(n, "scenario"), f.out)
+	a.printNote("wrote %s to %s", formatCount(n, "scenario"), f.out)
 	return nil
 }
 
-func ofText(some, all int) string { return fmt.Sprintf("%d/%d", some, all) }
+func formatFraction(part, total int) string { return fmt.Sprintf("%d/%d", part, total) }
 
-// endText is how a run ended, and when.
-func endText(r *scenario.Result) string {
+// formatScenarioEnd describes how and when a scenario's run ended.
+func formatScenarioEnd(r *scenario.Result) string {
 	switch {
 	case r.At == "":
 		return "not started"
 	case r.Outcome == "":
-		return "waits in " + r.At + " after " + trimTime(r.Took)
+		return "waits in " + r.At + " after " + formatVirtualTime(r.Took)
 	}
-	return r.Outcome + " after " + trimTime(r.Took)
+	return r.Outcome + " after " + formatVirtualTime(r.Took)
 }
 
-// trimTime is a virtual time: exact, without parts that are nought.
-func trimTime(d time.Duration) string {
-	return trimZero(trimZero(d.String(), "0s"), "0m")
+// formatVirtualTime formats d exactly, without trailing zero units.
+func formatVirtualTime(d time.Duration) string {
+	return trimZeroUnit(trimZeroUnit(d.String(), "0s"), "0m")
 }
 
-func (a *app) printFailed(r *scenario.Result) {
-	fmt.Fprintf(a.stdout, "%s  %s: %s (%s)\n", paint(a.stdout, "problem", "FAIL"), r.Scenario.Spec.Workflow, oneLine(r.Scenario.Metadata.Name), r.Scenario.Origin.Pos)
+func (a *app) printFailedScenario(r *scenario.Result) {
+	fmt.Fprintf(a.stdout, "%s  %s: %s (%s)\n", colorize(a.stdout, "problem", "FAIL"), r.Scenario.Spec.Workflow, oneLine(r.Scenario.Metadata.Name), r.Scenario.Origin.Pos)
 	for _, f := range r.Failures {
 		fmt.Fprintf(a.stdout, "  %s: %s\n", f.Pos, oneLine(f.Text))
-		for _, line := range diff(f.Want, f.Got) {
+		for _, line := range diffLines(f.Want, f.Got) {
 			word := map[byte]string{'-': "ok", '+': "problem"}[line[0]]
-			fmt.Fprintf(a.stdout, "      %s\n", paint(a.stdout, word, clean(line)))
+			fmt.Fprintf(a.stdout, "      %s\n", colorize(a.stdout, word, stripControlChars(line)))
 		}
 	}
 	fmt.Fprintf(a.stdout, "  how it went:\n")
-	a.printStory(r, "      ")
+	a.printTimeline(r, "      ")
 	if len(r.Waiting) > 0 {
 		fmt.Fprintf(a.stdout, "  what it waits for:\n")
 		for _, reason := range r.Waiting {
 			fmt.Fprintf(a.stdout, "      %s: %s\n", oneLine(reason.State), oneLine(reason.Summary))
-			for _, line := range ruleErrors(reason) {
-				fmt.Fprintf(a.stdout, "        %s\n", paint(a.stdout, "problem", oneLine(line)))
+			for _, line := range formatRuleErrors(reason) {
+				fmt.Fprintf(a.stdout, "        %s\n", colorize(a.stdout, "problem", oneLine(line)))
 			}
 		}
 	}
 	fmt.Fprintln(a.stdout)
 }
 
-// ruleErrors says of the conditions that cannot be evaluated where they stand and why.
-func ruleErrors(r events.WaitReason) (lines []string) {
+// formatRuleErrors returns the position, source and error of each condition that
+// cannot be evaluated.
+func formatRuleErrors(r events.WaitReason) (lines []string) {
 	for _, rule := range r.Rules {
 		if rule.Error != "" {
 			lines = append(lines, fmt.Sprintf("%s: %q: %s", rule.At, rule.Source, rule.Error))
@@ -362,20 +363,20 @@ func ruleErrors(r events.WaitReason) (lines []string) {
 	return lines
 }
 
-// storyLines is how much of a story is shown.
-const storyLines = 200
+// maxTimelineLines is the number of timeline entries printed for a scenario.
+const maxTimelineLines = 200
 
-// printStory tells what happened, each line with its virtual time.
-func (a *app) printStory(r *scenario.Result, indent string) {
+// printTimeline prints a scenario's events with their virtual times.
+func (a *app) printTimeline(r *scenario.Result, indent string) {
 	for i, m := range r.Story {
-		if i == storyLines {
+		if i == maxTimelineLines {
 			fmt.Fprintf(a.stdout, "%s… %d more\n", indent, len(r.Story)-i)
 			return
 		}
 		state, text, w := m.Event.Data.State, m.Text, ""
 		if m.Event.Type != "" {
 			e := &events.Event{Type: m.Event.Type}
-			text, w = describe(e, &m.Event.Data), word(e, &m.Event.Data)
+			text, w = describeEvent(e, &m.Event.Data), eventStatus(e, &m.Event.Data)
 			if text == "" {
 				text = events.ShortType(m.Event.Type)
 			}
@@ -383,17 +384,17 @@ func (a *app) printStory(r *scenario.Result, indent string) {
 		if m.Run != "" {
 			state = m.Run + "." + state
 		}
-		fmt.Fprintf(a.stdout, "%s+%-10s  %-14s  %s\n", indent, trimTime(m.At), oneLine(cmp.Or(state, "-")), paint(a.stdout, w, oneLine(text)))
+		fmt.Fprintf(a.stdout, "%s+%-10s  %-14s  %s\n", indent, formatVirtualTime(m.At), oneLine(cmp.Or(state, "-")), colorize(a.stdout, w, oneLine(text)))
 	}
 }
 
-// tryMutants changes the rules of each workflow one by one and plays its
-// scenarios until one notices.
-func (t *tested) tryMutants() {
+// runMutationTests changes each workflow's rules one at a time and runs its
+// scenarios until one detects the change.
+func (t *testResults) runMutationTests() {
 	for _, c := range t.coverage {
-		list, mutants := t.scenarios(c.Workflow), scenario.Mutants(t.catalog, c.Workflow)
+		list, mutants := t.scenariosFor(c.Workflow), scenario.Mutants(t.catalog, c.Workflow)
 		noticed := make([]bool, len(mutants))
-		onAll(len(mutants), func(i int) { noticed[i] = mutants[i].Noticed(list) })
+		forEachParallel(len(mutants), func(i int) { noticed[i] = mutants[i].Noticed(list) })
 		t.mutants += len(mutants)
 		for i, m := range mutants {
 			if !noticed[i] {
@@ -403,8 +404,8 @@ func (t *tested) tryMutants() {
 	}
 }
 
-func (a *app) printMutants(t *tested) {
-	fmt.Fprintf(a.stdout, "\n%s to the rules, %d detected\n", count(t.mutants, "change"), t.mutants-len(t.survivors))
+func (a *app) printMutants(t *testResults) {
+	fmt.Fprintf(a.stdout, "\n%s to the rules, %d detected\n", formatCount(t.mutants, "change"), t.mutants-len(t.survivors))
 	if len(t.survivors) > 0 {
 		fmt.Fprintln(a.stdout, "not detected by any scenario:")
 	}
@@ -413,7 +414,7 @@ func (a *app) printMutants(t *tested) {
 	}
 }
 
-func (a *app) printUncovered(t *tested) {
+func (a *app) printUncovered(t *testResults) {
 	for _, c := range t.coverage {
 		first := true
 		for _, it := range c.Items {
@@ -429,9 +430,10 @@ func (a *app) printUncovered(t *tested) {
 	}
 }
 
-// diff lines two lists up: "  same", "- wanted", "+ got".
-func diff(want, got []string) []string {
-	common := make([][]int, len(want)+1) // of the rests from i and j on: the longest list that both hold
+// diffLines returns a line diffLines of two lists, with the prefixes "  " (both), "- "
+// (want only) and "+ " (got only).
+func diffLines(want, got []string) []string {
+	common := make([][]int, len(want)+1) // length of the longest common subsequence of want[i:] and got[j:]
 	for i := range common {
 		common[i] = make([]int, len(got)+1)
 	}
@@ -460,14 +462,14 @@ func diff(want, got []string) []string {
 	return out
 }
 
-// writeJUnit writes a report that continuous integration systems read.
-func writeJUnit(name string, t *tested) error {
-	p, err := junit(t)
+// writeJUnit writes a JUnit XML report to the named file.
+func writeJUnit(name string, t *testResults) error {
+	p, err := encodeJUnit(t)
 	if err == nil {
 		err = os.WriteFile(name, p, 0o644)
 	}
 	if err != nil {
-		return &failure{exit: exitFailed, code: "failed", message: fmt.Sprintf("the report cannot be written: %s", err)}
+		return &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf("the report cannot be written: %s", err)}
 	}
 	return nil
 }

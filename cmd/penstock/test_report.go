@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// testReport is what a test gives to programs.
+// testReport is the JSON output of penstock test.
 type testReport struct {
 	OK        bool             `json:"ok"`
 	Scenarios []reportScenario `json:"scenarios"`
@@ -21,7 +21,7 @@ type testReport struct {
 
 type reportMutants struct {
 	All       int            `json:"all"`
-	Survivors []reportMutant `json:"survivors"` // that no scenario notices
+	Survivors []reportMutant `json:"survivors"` // mutants that no scenario detects
 }
 
 type reportMutant struct {
@@ -34,7 +34,7 @@ type reportScenario struct {
 	Workflow string              `json:"workflow"`
 	At       string              `json:"at"` // file:line:column
 	OK       bool                `json:"ok"`
-	Outcome  string              `json:"outcome,omitempty"` // left out when the run has not ended
+	Outcome  string              `json:"outcome,omitempty"` // omitted if the run has not ended
 	State    string              `json:"state"`
 	Path     []string            `json:"path"`
 	TookMs   int64               `json:"tookMs"` // virtual time
@@ -59,13 +59,13 @@ type reportEffect struct {
 }
 
 type reportCoverage struct {
-	Workflow    string        `json:"workflow"`
-	Scenarios   int           `json:"scenarios"`
-	Percent     int           `json:"percent"`
-	States      reportCount   `json:"states"`
-	Transitions reportCount   `json:"transitions"`
-	Rules       reportCount   `json:"rules"`
-	Missing     []reportWhere `json:"missing,omitempty"`
+	Workflow    string                `json:"workflow"`
+	Scenarios   int                   `json:"scenarios"`
+	Percent     int                   `json:"percent"`
+	States      reportCount           `json:"states"`
+	Transitions reportCount           `json:"transitions"`
+	Rules       reportCount           `json:"rules"`
+	Missing     []reportUncoveredItem `json:"missing,omitempty"`
 }
 
 type reportCount struct {
@@ -73,16 +73,16 @@ type reportCount struct {
 	All     int `json:"all"`
 }
 
-type reportWhere struct {
+type reportUncoveredItem struct {
 	At   string `json:"at"`
 	Sort string `json:"sort"` // "state", "transition" or "rule"
 	Name string `json:"name"`
 }
 
-func reportOf(t *tested) testReport {
+func newTestReport(t *testResults) testReport {
 	out := testReport{OK: t.failed == 0, Scenarios: []reportScenario{}, Coverage: []reportCoverage{}}
 	for _, r := range t.results {
-		out.Scenarios = append(out.Scenarios, reportResult(r))
+		out.Scenarios = append(out.Scenarios, newReportScenario(r))
 	}
 	for _, c := range t.coverage {
 		rc := reportCoverage{Workflow: c.Workflow, Scenarios: c.Scenarios, Percent: percent(c.Count(""))}
@@ -91,7 +91,7 @@ func reportOf(t *tested) testReport {
 		}
 		for _, it := range c.Items {
 			if !it.Covered {
-				rc.Missing = append(rc.Missing, reportWhere{it.Pos.String(), it.Sort, it.Name})
+				rc.Missing = append(rc.Missing, reportUncoveredItem{it.Pos.String(), it.Sort, it.Name})
 			}
 		}
 		out.Coverage = append(out.Coverage, rc)
@@ -105,7 +105,7 @@ func reportOf(t *tested) testReport {
 	return out
 }
 
-func reportResult(r *scenario.Result) reportScenario {
+func newReportScenario(r *scenario.Result) reportScenario {
 	out := reportScenario{Name: r.Scenario.Metadata.Name, Workflow: r.Scenario.Spec.Workflow, At: r.Scenario.Origin.Pos.String(), OK: r.Passed(),
 		Outcome: r.Outcome, State: r.At, Path: append([]string{}, r.Path...), TookMs: r.Took.Milliseconds(), Waiting: r.Waiting, Notified: r.Notified}
 	for _, f := range r.Failures {
@@ -117,7 +117,7 @@ func reportResult(r *scenario.Result) reportScenario {
 	return out
 }
 
-// The elements of a JUnit report.
+// junitSuites is the root element of a JUnit report.
 type junitSuites struct {
 	XMLName xml.Name     `xml:"testsuites"`
 	Suites  []junitSuite `xml:"testsuite"`
@@ -143,8 +143,9 @@ type junitFailure struct {
 	Text    string `xml:",chardata"`
 }
 
-// junit is the report: a suite for each workflow, a case for each scenario.
-func junit(t *tested) ([]byte, error) {
+// encodeJUnit returns a JUnit report with a suite for each workflow and a case for
+// each scenario.
+func encodeJUnit(t *testResults) ([]byte, error) {
 	var out junitSuites
 	for _, c := range t.coverage {
 		suite := junitSuite{Name: c.Workflow}
@@ -156,7 +157,7 @@ func junit(t *tested) ([]byte, error) {
 			one := junitCase{Class: c.Workflow, Name: r.Scenario.Metadata.Name, File: pos.File, Line: pos.Line}
 			if !r.Passed() {
 				suite.Failures++
-				one.Failure = &junitFailure{Message: r.Failures[0].Text, Text: failuresText(r)}
+				one.Failure = &junitFailure{Message: r.Failures[0].Text, Text: formatScenarioFailures(r)}
 			}
 			suite.Tests++
 			suite.Cases = append(suite.Cases, one)
@@ -172,17 +173,17 @@ func junit(t *tested) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-func failuresText(r *scenario.Result) string {
+func formatScenarioFailures(r *scenario.Result) string {
 	var b strings.Builder
 	for _, f := range r.Failures {
 		fmt.Fprintf(&b, "%s: %s\n", f.Pos, f.Text)
-		for _, line := range diff(f.Want, f.Got) {
+		for _, line := range diffLines(f.Want, f.Got) {
 			fmt.Fprintf(&b, "    %s\n", line)
 		}
 	}
 	for _, reason := range r.Waiting {
 		fmt.Fprintf(&b, "after %s it waits: %s %s\n", r.Took.Round(time.Millisecond), reason.State, reason.Summary)
-		for _, line := range ruleErrors(reason) {
+		for _, line := range formatRuleErrors(reason) {
 			fmt.Fprintf(&b, "    %s\n", line)
 		}
 	}

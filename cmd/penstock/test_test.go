@@ -15,8 +15,8 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 )
 
-// scenarioFiles are the files of the test script, and so many scenarios beside
-// them, ten to a file.
+// scenarioFiles returns the definitions from test.txtar plus n scenarios, ten per
+// file.
 func scenarioFiles(t testing.TB, n int) []parse.File {
 	t.Helper()
 	ar, err := txtar.ParseFile(filepath.Join("testdata", "script", "test.txtar"))
@@ -43,12 +43,12 @@ func scenarioFiles(t testing.TB, n int) []parse.File {
 	return files
 }
 
-func TestAThousandScenariosTakeNoTime(t *testing.T) {
+func TestRunScenarios_ThousandInOrder(t *testing.T) {
 	set, problems := parse.Files(scenarioFiles(t, 1000))
 	if parse.Failed(problems) {
 		t.Fatal(parse.Text(problems))
 	}
-	got := playAll(set.Catalog(), regexp.MustCompile(""))
+	got := runScenarios(set.Catalog(), regexp.MustCompile(""))
 	if len(got.results) != 1000 || got.failed > 0 {
 		t.Fatalf("%d of %d failed", got.failed, len(got.results))
 	}
@@ -59,31 +59,31 @@ func TestAThousandScenariosTakeNoTime(t *testing.T) {
 	}
 }
 
-// BenchmarkTest is penstock test with 1,000 scenarios, from files in memory to
-// the coverage.
+// BenchmarkTest measures penstock test with 1,000 scenarios, from in-memory files to
+// coverage.
 func BenchmarkTest(b *testing.B) {
 	files := scenarioFiles(b, 1000)
 	for b.Loop() {
 		set, _ := parse.Files(files)
-		if got := playAll(set.Catalog(), regexp.MustCompile("")); got.failed > 0 {
+		if got := runScenarios(set.Catalog(), regexp.MustCompile("")); got.failed > 0 {
 			b.Fatal(got.failed)
 		}
 	}
 }
 
-func TestDiffLinesUp(t *testing.T) {
-	got := strings.Join(diff([]string{"a", "b", "c"}, []string{"a", "x", "c", "d"}), "|")
+func TestDiffLines(t *testing.T) {
+	got := strings.Join(diffLines([]string{"a", "b", "c"}, []string{"a", "x", "c", "d"}), "|")
 	if want := "  a|- b|+ x|  c|+ d"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }
 
-func TestAReportThatCannotBeWrittenIsAFailure(t *testing.T) {
-	if err := writeJUnit(filepath.Join(t.TempDir(), "no", "report.xml"), &tested{}); err == nil || !strings.Contains(err.Error(), "cannot be written") {
+func TestWriteJUnit_ReportsWriteError(t *testing.T) {
+	if err := writeJUnit(filepath.Join(t.TempDir(), "no", "report.xml"), &testResults{}); err == nil || !strings.Contains(err.Error(), "cannot be written") {
 		t.Error(err)
 	}
 	name := filepath.Join(t.TempDir(), "report.xml")
-	if err := writeJUnit(name, &tested{}); err != nil {
+	if err := writeJUnit(name, &testResults{}); err != nil {
 		t.Error(err)
 	}
 	if p, err := os.ReadFile(name); err != nil || !strings.Contains(string(p), "<testsuites>") {
@@ -93,9 +93,9 @@ func TestAReportThatCannotBeWrittenIsAFailure(t *testing.T) {
 
 var yamlBlock = regexp.MustCompile("(?ms)^```(yaml|yaml fails)\n(.*?)^```$")
 
-// TestTheScenariosOfTheDocumentationAreAsTheyAreDescribed plays the scenarios
-// of docs/testing.md.
-func TestTheScenariosOfTheDocumentationAreAsTheyAreDescribed(t *testing.T) {
+// TestDocumentation_ScenariosBehaveAsDescribed runs the scenarios in
+// docs/testing.md.
+func TestDocumentation_ScenariosBehaveAsDescribed(t *testing.T) {
 	text, err := os.ReadFile("../../docs/testing.md")
 	if err != nil {
 		t.Fatal(err)
@@ -114,22 +114,22 @@ func TestTheScenariosOfTheDocumentationAreAsTheyAreDescribed(t *testing.T) {
 	}
 	var out bytes.Buffer
 	a := newApp(nil, &out, &out)
-	for _, r := range playAll(set.Catalog(), regexp.MustCompile("")).results {
+	for _, r := range runScenarios(set.Catalog(), regexp.MustCompile("")).results {
 		fails := r.Scenario.Origin.Pos.File == "release_test.yaml"
 		if r.Passed() == fails {
 			t.Errorf("%s: %+v", r.Scenario.Metadata.Name, r.Failures)
 		}
 		if fails {
-			a.printFailed(r)
+			a.printFailedScenario(r)
 		}
 	}
-	failure, _, _ := strings.Cut(out.String(), "  how it went") // the words of the core are not for this page
+	failure, _, _ := strings.Cut(out.String(), "  how it went") // the page omits the timeline
 	pages.Holds(t, "docs/testing.md", "failure", "```text\n"+failure+"```", *update)
 }
 
-// TestTheCommandsOfTheDocumentationOfScenariosRun runs the commands of
-// docs/testing.md on its examples, but those that need a server.
-func TestTheCommandsOfTheDocumentationOfScenariosRun(t *testing.T) {
+// TestDocumentation_ScenarioCommandsRun runs the commands in docs/testing.md on its
+// examples, except those that need a server.
+func TestDocumentation_ScenarioCommandsRun(t *testing.T) {
 	text, err := os.ReadFile("../../docs/testing.md")
 	if err != nil {
 		t.Fatal(err)
@@ -159,7 +159,7 @@ func TestTheCommandsOfTheDocumentationOfScenariosRun(t *testing.T) {
 				continue
 			}
 			tried++
-			if got := penstock(t, words[1:]...); got.code != exitOK && !strings.Contains(command, "--cover-min") {
+			if got := runCLI(t, words[1:]...); got.code != exitOK && !strings.Contains(command, "--cover-min") {
 				t.Errorf("%s exits with %d: %s%s", command, got.code, got.out, got.stderr)
 			}
 		}
@@ -169,15 +169,15 @@ func TestTheCommandsOfTheDocumentationOfScenariosRun(t *testing.T) {
 	}
 }
 
-func TestAnExpressionIsTriedOnARun(t *testing.T) {
-	f := newFake(t)
-	f.gives(events.VerbEval, events.Evaluation{Value: true, Parts: []events.EvaluationPart{{Source: "a && b", Value: true}, {Source: "a", Depth: 1, Value: true}}},
+func TestEval_OnRun(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbEval, events.Evaluation{Value: true, Parts: []events.EvaluationPart{{Source: "a && b", Value: true}, {Source: "a", Depth: 1, Value: true}}},
 		events.Evaluation{Error: "no such key: authors"}, events.Evaluation{Problems: []string{"there is no field x\n  run.x\n      ^"}})
 	for _, want := range []struct {
 		exit      int
 		out, tell string
 	}{{0, "true\n\nPART  VALUE\n  a   true\n", ""}, {1, "", "has no value: no such key: authors"}, {2, "", "there is no field x"}} {
-		got := penstock(t, "eval", "a && b", "--run", "k3f9")
+		got := runCLI(t, "eval", "a && b", "--run", "k3f9")
 		if got.code != want.exit || got.out != want.out || !strings.Contains(got.stderr, want.tell) {
 			t.Errorf("%+v, want %+v", got, want)
 		}

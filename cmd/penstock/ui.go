@@ -25,13 +25,13 @@ within a minute.`,
 		Example: `  penstock ui
   penstock ui --print        # to open it on another machine`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return report(cmd.Context(), a, events.VerbSignInLink, nil, func(link events.SignInLink) {
-				if !print && a.openPage(cmd.Context(), link.URL) == nil {
-					a.note("opened the web console in your browser")
+			return fetchAndPrint(cmd.Context(), a, events.VerbSignInLink, nil, func(link events.SignInLink) {
+				if !print && a.openBrowser(cmd.Context(), link.URL) == nil {
+					a.printNote("opened the web console in your browser")
 					return
 				}
 				fmt.Fprintln(a.stdout, link.URL)
-				a.note("this address signs you in once, within a minute")
+				a.printNote("this address signs you in once, within a minute")
 			})
 		},
 	}
@@ -39,11 +39,11 @@ within a minute.`,
 	return cmd
 }
 
-// openIn is how long a browser may take to be started.
-const openIn = 5 * time.Second
+// browserLaunchTimeout is how long the browser may take to start.
+const browserLaunchTimeout = 5 * time.Second
 
-// openPage shows an address in the browser of the person at this machine.
-func (a *app) openPage(ctx context.Context, url string) error {
+// openBrowser opens url in the user's browser.
+func (a *app) openBrowser(ctx context.Context, url string) error {
 	open := []string{"xdg-open"}
 	switch runtime.GOOS {
 	case "darwin":
@@ -55,7 +55,7 @@ func (a *app) openPage(ctx context.Context, url string) error {
 			return fmt.Errorf("there is no display")
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, openIn)
+	ctx, cancel := context.WithTimeout(ctx, browserLaunchTimeout)
 	defer cancel()
 	return exec.CommandContext(ctx, open[0], append(open[1:], url)...).Run()
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// buildVersion is what this binary was built from.
+// buildVersion describes the source and toolchain of this binary.
 type buildVersion struct {
-	Version  string `json:"version"` // of the module, or "devel"
+	Version  string `json:"version"` // module version, or "devel"
 	Commit   string `json:"commit,omitempty"`
-	Time     string `json:"time,omitempty"`     // of the commit
-	Modified bool   `json:"modified,omitempty"` // built from a tree with changes
+	Time     string `json:"time,omitempty"`     // commit time
+	Modified bool   `json:"modified,omitempty"` // built with uncommitted changes
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
 }
@@ -47,12 +47,12 @@ func (a *app) versionCommand() *cobra.Command {
 		Example: `  penstock version
   penstock version -o json`,
 		RunE: func(*cobra.Command, []string) error {
-			return show(a, readVersion(), func(v buildVersion) {
+			return printResult(a, readVersion(), func(v buildVersion) {
 				commit := v.Commit
 				if v.Modified {
 					commit += " (modified)"
 				}
-				fmt.Fprintln(a.stdout, join("penstock", v.Version, prefixed("commit ", commit), v.Go, v.Platform))
+				fmt.Fprintln(a.stdout, joinWords("penstock", v.Version, prefixIfSet("commit ", commit), v.Go, v.Platform))
 			})
 		},
 	}

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/term"
 )
 
-// holdFor is how long the engine is asked to hold a request for something new.
-const holdFor = 10 * time.Second
+// longPollWait is how long the engine may hold a request while waiting for new data.
+const longPollWait = 10 * time.Second
 
 func (a *app) watchCommand() *cobra.Command {
 	var exitStatus bool
@@ -33,77 +33,79 @@ its last output is shown. The exit code is 7 if the run does not succeed. With
 			if err != nil {
 				return err
 			}
-			return a.watch(cmd.Context(), run.ID, exitStatus)
+			return a.watchRun(cmd.Context(), run.ID, exitStatus)
 		},
 	}
 	cmd.Flags().BoolVar(&exitStatus, "exit-status", false, "exit with 6 when the run waits for people")
 	return cmd
 }
 
-// watch prints the events of a run until it has ended, or, with stopWaiting,
-// until it waits for people. What it returns is the command's exit status.
-func (a *app) watch(ctx context.Context, run string, stopWaiting bool) error {
-	ctx, cancel := a.follow(ctx)
+// watchRun prints a run's events until it ends or, with stopWaiting, until it is
+// waiting for user action. The returned error determines the exit code.
+func (a *app) watchRun(ctx context.Context, run string, stopWaiting bool) error {
+	ctx, cancel := a.withFollowTimeout(ctx)
 	defer cancel()
-	err := a.watchPages(ctx, run, stopWaiting)
+	err := a.pollRunEvents(ctx, run, stopWaiting)
 	if ctx.Err() == nil {
 		return err
 	}
-	goesOn := fmt.Sprintf("run %s continues; penstock watch %s", run, run)
+	resumeHint := fmt.Sprintf("run %s continues; penstock watch %s", run, run)
 	if f, ok := errors.AsType[*failure](context.Cause(ctx)); ok { // --timeout
-		return f.withHint("%s", goesOn)
+		return f.withHint("%s", resumeHint)
 	}
-	return (&failure{exit: exitInterrupt, code: "interrupted", message: "interrupted"}).withHint("%s", goesOn)
+	return (&failure{exitCode: exitInterrupt, code: "interrupted", message: "interrupted"}).withHint("%s", resumeHint)
 }
 
-// settle is how long events may come after the status that they led to.
-const settle = 2 * time.Second
+// trailingEventWait is how long to wait for events that arrive after the status
+// change that they caused.
+const trailingEventWait = 2 * time.Second
 
-// watchPages reads page after page. The status is asked for before a page is
-// read, so that what is read after the status of an ended run holds its end.
-func (a *app) watchPages(ctx context.Context, run string, stopWaiting bool) error {
+// pollRunEvents prints a run's events page by page. It fetches the status before
+// each page, so that the pages read after a final status include the run's last
+// events.
+func (a *app) pollRunEvents(ctx context.Context, run string, stopWaiting bool) error {
 	q := events.ReadEvents{Run: run, Whole: true}
-	p := progress{app: a, run: run, told: a.now(), asked: map[string]bool{}}
-	defer p.clear()
+	p := progressPrinter{app: a, run: run, lastUpdate: a.now(), hintedApprovals: map[string]bool{}}
+	defer p.clearLine()
 	for seen := false; ; {
 		var view events.RunView
-		if _, err := a.ask(ctx, events.VerbGet, events.GetRun{Run: run}, &view); err != nil {
+		if _, err := a.sendRequest(ctx, events.VerbGet, events.GetRun{Run: run}, &view); err != nil {
 			return err
 		}
 		ended := view.Status == "done"
-		resting := stopWaiting && view.Status == "waiting"
+		waitingForUser := stopWaiting && view.Status == "waiting"
 		switch {
 		case ended && seen:
 			q.Wait = 0
-		case ended || resting:
-			q.Wait = settle.Milliseconds()
+		case ended || waitingForUser:
+			q.Wait = trailingEventWait.Milliseconds()
 		default:
-			q.Wait = p.show(ctx, view).Milliseconds()
+			q.Wait = p.update(ctx, view).Milliseconds()
 		}
 		before := q.After
-		finished, err := a.printPage(ctx, &q, p.clear)
+		finished, err := a.printEventPage(ctx, &q, p.clearLine)
 		if err != nil {
 			return err
 		}
-		p.askPeople(view)
+		p.printApprovalHints(view)
 		seen = seen || finished
-		if q.After == before && (ended || resting) {
-			return runStatus(view, stopWaiting)
+		if q.After == before && (ended || waitingForUser) {
+			return runExitStatus(view, stopWaiting)
 		}
 	}
 }
 
-// printPage prints one page and moves the cursor of q behind it. finished
-// says that it held the end of the run. before is called before something is
-// printed.
-func (a *app) printPage(ctx context.Context, q *events.ReadEvents, before func()) (finished bool, err error) {
+// printEventPage prints one page of events and advances q's cursor. finished reports
+// whether the page included the end of the run. beforePrint is called before any
+// output.
+func (a *app) printEventPage(ctx context.Context, q *events.ReadEvents, beforePrint func()) (finished bool, err error) {
 	var page events.EventPage
-	limit := a.limit() + time.Duration(q.Wait)*time.Millisecond
-	if _, err := a.askFor(ctx, limit, events.VerbEvents, *q, &page); err != nil {
+	limit := a.timeoutPerRequest() + time.Duration(q.Wait)*time.Millisecond
+	if _, err := a.sendRequestWithTimeout(ctx, limit, events.VerbEvents, *q, &page); err != nil {
 		return false, err
 	}
 	if len(page.Events) > 0 {
-		before()
+		beforePrint()
 	}
 	for i := range page.Events {
 		e := &page.Events[i]
@@ -116,65 +118,67 @@ func (a *app) printPage(ctx context.Context, q *events.ReadEvents, before func()
 	return finished, nil
 }
 
-// printEvent prints an event: as a line of JSON, or for people. What only
-// repeats another event's news is left out for people.
+// printEvent prints an event as a line of JSON or text. Text output for a single run
+// omits redundant events.
 func (a *app) printEvent(e *events.Event, withRun bool) error {
 	if a.output == "json" {
-		return a.printLine(e)
+		return a.printJSONLine(e)
 	}
 	if !withRun && (e.Type == events.TaskQueued || e.Type == events.StateEntered) {
 		return nil
 	}
-	_, err := fmt.Fprintln(a.stdout, a.eventLine(e, withRun))
+	_, err := fmt.Fprintln(a.stdout, a.formatEventLine(e, withRun))
 	return err
 }
 
-// How often a person hears of a task that works: on a terminal in a line that
-// is written over, elsewhere in lines of their own.
+// Intervals between progress updates. On a terminal, one line is overwritten;
+// otherwise, each update is a new line.
 const (
-	progressOften  = time.Second
-	progressSeldom = 30 * time.Second
+	terminalProgressInterval = time.Second
+	logProgressInterval      = 30 * time.Second
 )
 
-// progress tells on stderr what a run does while it has no news.
-type progress struct {
-	app     *app
-	run     string
-	shown   bool            // a line stands on the terminal that is to be written over
-	told    time.Time       // when there was a line elsewhere
-	asked   map[string]bool // approvals whose command was shown
-	after   uint64          // cursor of the output
-	printed string          // the last line of the output
+// progressPrinter shows a run's active tasks on stderr between events.
+type progressPrinter struct {
+	app             *app
+	run             string
+	lineShown       bool // the progress line is on the terminal and must be cleared
+	lastUpdate      time.Time
+	hintedApprovals map[string]bool // approvals whose hint was already printed
+	outputCursor    uint64
+	lastOutputLine  string
 }
 
-// show tells of the tasks that work, and gives how long to wait for news.
-func (p *progress) show(ctx context.Context, run events.RunView) time.Duration {
+// update prints the run's active tasks and returns how long to wait for the next
+// event.
+func (p *progressPrinter) update(ctx context.Context, run events.RunView) time.Duration {
 	a := p.app
 	working := slices.DeleteFunc(slices.Clone(run.Tasks), func(t events.TaskView) bool { return t.Status == "done" })
-	live := terminal(a.stderr)
-	if a.output == "json" || len(working) == 0 || !live && a.now().Sub(p.told) < progressSeldom {
-		return holdFor
+	live := isTerminal(a.stderr)
+	if a.output == "json" || len(working) == 0 || !live && a.now().Sub(p.lastUpdate) < logProgressInterval {
+		return longPollWait
 	}
-	p.told = a.now()
+	p.lastUpdate = a.now()
 	p.readOutput(ctx)
-	text := taskLine(working, cmp.Or(p.printed, waitsFor(run)), a.now())
+	text := formatProgressLine(working, cmp.Or(p.lastOutputLine, taskBlockedReason(run)), a.now())
 	if !live {
-		a.note("%s", text)
-		return holdFor
+		a.printNote("%s", text)
+		return longPollWait
 	}
-	p.clear()
+	p.clearLine()
 	if f, ok := a.stderr.(*os.File); ok {
 		if width, _, err := term.GetSize(int(f.Fd())); err == nil && width > 1 {
-			text = cut(text, width-1)
+			text = truncate(text, width-1)
 		}
 	}
 	fmt.Fprint(a.stderr, text)
-	p.shown = true
-	return progressOften
+	p.lineShown = true
+	return terminalProgressInterval
 }
 
-// waitsFor says what keeps a task from working, such as that no worker is there.
-func waitsFor(run events.RunView) string {
+// taskBlockedReason returns why a task cannot start, such as a missing worker, or
+// "".
+func taskBlockedReason(run events.RunView) string {
 	for _, r := range run.Waiting {
 		if r.What != "approval" && r.What != "task" {
 			return oneLine(r.Summary)
@@ -183,54 +187,55 @@ func waitsFor(run events.RunView) string {
 	return ""
 }
 
-// taskLine says which tasks work, for how long, and what was printed last.
-func taskLine(working []events.TaskView, printed string, now time.Time) string {
+// formatProgressLine returns the active tasks, their elapsed times and their latest
+// output.
+func formatProgressLine(working []events.TaskView, printed string, now time.Time) string {
 	var parts []string
 	for _, t := range working {
 		how := t.Status
 		if t.Status == "running" && t.StartedAt != nil && now.Sub(*t.StartedAt) >= time.Second {
-			how = short(now.Sub(*t.StartedAt).Truncate(time.Second))
+			how = formatDuration(now.Sub(*t.StartedAt).Truncate(time.Second))
 		}
-		parts = append(parts, oneLine(join(t.State, how)))
+		parts = append(parts, oneLine(joinWords(t.State, how)))
 	}
-	return "… " + join(strings.Join(parts, ", "), prefixed("| ", cmp.Or(printed, oneLine(working[0].Progress))))
+	return "… " + joinWords(strings.Join(parts, ", "), prefixIfSet("| ", cmp.Or(printed, oneLine(working[0].Progress))))
 }
 
-// readOutput finds the last line that the tasks have printed. It takes one page
-// at a time: the line is there to show that something moves.
-func (p *progress) readOutput(ctx context.Context) {
+// readOutput updates lastOutputLine. It reads only one page per call, because the
+// line only needs to show that the task is making progress.
+func (p *progressPrinter) readOutput(ctx context.Context) {
 	var page events.Output
-	if _, err := p.app.ask(ctx, events.VerbOutput, events.ReadOutput{Run: p.run, After: p.after}, &page); err != nil {
-		return // the next look tells
+	if _, err := p.app.sendRequest(ctx, events.VerbOutput, events.ReadOutput{Run: p.run, After: p.outputCursor}, &page); err != nil {
+		return // retry at the next update
 	}
-	p.after = max(p.after, page.Next)
+	p.outputCursor = max(p.outputCursor, page.Next)
 	for _, c := range page.Chunks {
 		if c.End {
-			p.printed = ""
+			p.lastOutputLine = ""
 		} else if text := strings.TrimSpace(c.Text); text != "" {
-			p.printed = oneLine(text[strings.LastIndexByte(text, '\n')+1:])
+			p.lastOutputLine = oneLine(text[strings.LastIndexByte(text, '\n')+1:])
 		}
 	}
 }
 
-// clear takes the line from the terminal.
-func (p *progress) clear() {
-	if p.shown {
+// clearLine erases the progress line from the terminal.
+func (p *progressPrinter) clearLine() {
+	if p.lineShown {
 		fmt.Fprint(p.app.stderr, "\r\x1b[K")
-		p.shown = false
+		p.lineShown = false
 	}
 }
 
-// askPeople shows the command that approves, once for each approval.
-func (p *progress) askPeople(run events.RunView) {
+// printApprovalHints prints the approve command once for each open approval.
+func (p *progressPrinter) printApprovalHints(run events.RunView) {
 	if run.Status != "waiting" {
 		return
 	}
 	for _, r := range run.Waiting {
-		if key := r.State + r.Content; r.What == "approval" && !p.asked[key] && p.app.output != "json" {
-			p.asked[key] = true
-			p.clear()
-			p.app.note("hint: penstock approve %s %s", run.ID, r.State)
+		if key := r.State + r.Content; r.What == "approval" && !p.hintedApprovals[key] && p.app.output != "json" {
+			p.hintedApprovals[key] = true
+			p.clearLine()
+			p.app.printNote("hint: penstock approve %s %s", run.ID, r.State)
 		}
 	}
 }

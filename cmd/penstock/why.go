@@ -26,7 +26,7 @@ the transition taken. penstock audit show RUN lists the records.`,
 			if cmd.Flags().Changed("at") && at < 1 {
 				return usagef("records are numbered from 1")
 			}
-			return report(cmd.Context(), a, events.VerbWhy, events.GetRun{Run: arg[0], At: at}, a.printWhy)
+			return fetchAndPrint(cmd.Context(), a, events.VerbWhy, events.GetRun{Run: arg[0], At: at}, a.printWhy)
 		},
 	}
 	cmd.Flags().Int64Var(&at, "at", 0, "explain the record with this `NUMBER`")
@@ -35,39 +35,40 @@ the transition taken. penstock audit show RUN lists the records.`,
 
 func (a *app) printWhy(why events.WhyView) {
 	if why.At != nil {
-		a.printRecordWhy(why)
+		a.printRecordExplanation(why)
 		return
 	}
-	fmt.Fprintf(a.stdout, "%s %s: %s\n", oneLine(why.Run.ID), oneLine(why.Run.Title), paint(a.stdout, status(why.Run), oneLine(why.Short)))
-	if from := origin(why.Run.Origin); from != "" {
+	fmt.Fprintf(a.stdout, "%s %s: %s\n", oneLine(why.Run.ID), oneLine(why.Run.Title), colorize(a.stdout, displayStatus(why.Run), oneLine(why.Short)))
+	if from := formatOrigin(why.Run.Origin); from != "" {
 		fmt.Fprintf(a.stdout, "  defined in %s\n", oneLine(from))
 	}
 	for _, line := range why.Ended {
 		fmt.Fprintf(a.stdout, "  %s\n", oneLine(line))
 	}
 	for _, r := range why.Waiting {
-		a.printReason(r)
+		a.printWaitReasonDetails(r)
 	}
-	a.printGlass(why.Run.Glass)
-	a.printUntold(why.Run.Untold)
+	a.printOverrides(why.Run.Glass)
+	a.printUndelivered(why.Run.Untold)
 	if len(why.Ended) > 0 {
-		a.note("penstock why %s --at NUMBER explains a record; the last one is %d", why.Run.ID, why.Run.Records)
+		a.printNote("penstock why %s --at NUMBER explains a record; the last one is %d", why.Run.ID, why.Run.Records)
 	}
 }
 
-// printUntold names the channels that have not got a message.
-func (a *app) printUntold(lines []string) {
+// printUndelivered prints the notifications that were not delivered.
+func (a *app) printUndelivered(lines []string) {
 	if len(lines) > 0 {
 		fmt.Fprintln(a.stdout)
 	}
 	for _, line := range lines {
-		fmt.Fprintln(a.stdout, paint(a.stdout, "problem", oneLine(line)))
+		fmt.Fprintln(a.stdout, colorize(a.stdout, "problem", oneLine(line)))
 	}
 }
 
-// printReason is one thing that a run waits for, with its rules in full.
-func (a *app) printReason(r events.WaitReason) {
-	fmt.Fprintf(a.stdout, "\n%s: %s\n", oneLine(r.State), paint(a.stdout, "waiting", oneLine(r.Summary)))
+// printWaitReasonDetails prints one thing that a run is waiting for, with its rules
+// in full.
+func (a *app) printWaitReasonDetails(r events.WaitReason) {
+	fmt.Fprintf(a.stdout, "\n%s: %s\n", oneLine(r.State), colorize(a.stdout, "waiting", oneLine(r.Summary)))
 	for _, rule := range r.Rules {
 		a.printRule(rule)
 	}
@@ -80,20 +81,21 @@ func (a *app) printReason(r events.WaitReason) {
 		}
 	}
 	if len(r.Rules) == 0 {
-		list("rule:", nonEmpty(r.Rule))
+		list("rule:", sliceIfSet(r.Rule))
 		list("missing:", r.Missing)
 	}
 	list("have:", r.Have)
-	list("can:", nonEmpty(strings.Join(r.Can, ", ")))
+	list("can:", sliceIfSet(strings.Join(r.Can, ", ")))
 	list("cannot:", r.Cannot)
-	list("since:", nonEmpty(a.moment(r.Since, "ago")))
-	list("until:", nonEmpty(a.moment(r.Until, "left")))
-	list("content:", nonEmpty(r.Content))
+	list("since:", sliceIfSet(a.formatRelativeTime(r.Since, "ago")))
+	list("until:", sliceIfSet(a.formatRelativeTime(r.Until, "left")))
+	list("content:", sliceIfSet(r.Content))
 	list("try:", r.Next)
 }
 
-// verdict says how a rule stands.
-func verdict(r events.RuleReason) string {
+// formatRuleResult returns whether a rule passes, fails or cannot be evaluated, or
+// its value if it is not a boolean.
+func formatRuleResult(r events.RuleReason) string {
 	switch {
 	case r.Error != "":
 		return "cannot be evaluated"
@@ -102,24 +104,24 @@ func verdict(r events.RuleReason) string {
 	case r.Value == false:
 		return "does not hold"
 	}
-	return value(r.Value)
+	return formatCompactValue(r.Value)
 }
 
-// ruleMeanings say what the conditions of an approval are for.
-var ruleMeanings = map[string]string{"auto": "if it holds, no approval is needed", "reject": "if it holds, rejections end the approval"}
+// approvalRuleDescriptions explains the special conditions of an approval.
+var approvalRuleDescriptions = map[string]string{"auto": "if it holds, no approval is needed", "reject": "if it holds, rejections end the approval"}
 
-// printRule shows a rule: how it stands, what it read, what it needs.
+// printRule prints a rule's result, its inputs and what is missing.
 func (a *app) printRule(r events.RuleReason) {
-	word := verdict(r)
-	colour := map[string]string{"holds": "ok", "does not hold": "waiting"}[word]
+	word := formatRuleResult(r)
+	color := map[string]string{"holds": "ok", "does not hold": "waiting"}[word]
 	if r.Error != "" {
-		colour = "problem"
+		color = "problem"
 	}
 	name := r.Name
-	if meaning := ruleMeanings[name]; meaning != "" {
+	if meaning := approvalRuleDescriptions[name]; meaning != "" {
 		name += " (" + meaning + ")"
 	}
-	fmt.Fprintf(a.stdout, "  %s %s", oneLine(name), paint(a.stdout, colour, word))
+	fmt.Fprintf(a.stdout, "  %s %s", oneLine(name), colorize(a.stdout, color, word))
 	if r.Missing != "" {
 		fmt.Fprintf(a.stdout, ": %s", oneLine(r.Missing))
 	}
@@ -127,7 +129,7 @@ func (a *app) printRule(r events.RuleReason) {
 	if r.Error != "" {
 		fmt.Fprintf(a.stdout, "    error: %s\n", oneLine(r.Error))
 	}
-	a.printParts(r.Parts)
+	a.printRuleParts(r.Parts)
 	if r.Residual != "" && r.Value != true && r.Residual != r.Source {
 		fmt.Fprintf(a.stdout, "    still to be decided: %s\n", oneLine(r.Residual))
 	}
@@ -136,11 +138,13 @@ func (a *app) printRule(r events.RuleReason) {
 	}
 }
 
-// maxRuleParts is how many parts of a rule are shown; -o json has them all.
+// maxRuleParts is the number of subexpressions shown for a rule; -o json includes
+// all.
 const maxRuleParts = 12
 
-// printParts shows what the parts of a rule gave, the whole left aside.
-func (a *app) printParts(parts []events.EvaluationPart) {
+// printRuleParts prints the value of each subexpression of a rule, excluding the
+// root.
+func (a *app) printRuleParts(parts []events.EvaluationPart) {
 	shown := 0
 	for _, p := range parts {
 		if p.Depth == 0 {
@@ -150,7 +154,7 @@ func (a *app) printParts(parts []events.EvaluationPart) {
 			fmt.Fprintf(a.stdout, "      … %d more parts; -o json has them\n", len(parts)-1-maxRuleParts)
 			return
 		}
-		v := brief(p.Value)
+		v := formatValueSummary(p.Value)
 		if p.Error != "" {
 			v = "error: " + oneLine(p.Error)
 		}
@@ -158,13 +162,13 @@ func (a *app) printParts(parts []events.EvaluationPart) {
 	}
 }
 
-// printRecordWhy says why a record says what it says.
-func (a *app) printRecordWhy(why events.WhyView) {
+// printRecordExplanation prints the cause, decisions and effects of one record.
+func (a *app) printRecordExplanation(why events.WhyView) {
 	at := why.At
-	fmt.Fprintf(a.stdout, "%s %s, record %d of %s\n", oneLine(why.Run.ID), oneLine(why.Run.Title), at.Record, stamp(at.Time))
+	fmt.Fprintf(a.stdout, "%s %s, record %d of %s\n", oneLine(why.Run.ID), oneLine(why.Run.Title), at.Record, formatTime(at.Time))
 	fmt.Fprintf(a.stdout, "  %s\n", oneLine(at.Cause))
 	if at.Answer != "" {
-		fmt.Fprintf(a.stdout, "  %s\n", paint(a.stdout, "refused", oneLine(at.Answer)))
+		fmt.Fprintf(a.stdout, "  %s\n", colorize(a.stdout, "refused", oneLine(at.Answer)))
 	}
 	section := func(name string, some bool) {
 		if some {

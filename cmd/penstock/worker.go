@@ -41,10 +41,10 @@ type workerOptions struct {
 	slots              int
 	drain              time.Duration
 	debug              bool
-	deploys            *targets // nil where it does not deploy
+	deployTargets      *targetDrivers // nil if the worker does not deploy
 }
 
-func (o *workerOptions) flags(cmd *cobra.Command) {
+func (o *workerOptions) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&o.dir, "work-dir", "", "parent `DIR` of the tasks' directories (default: the system's temporary directory)")
 	f.StringVar(&o.name, "name", "", "`NAME` of this process, for people")
@@ -70,19 +70,19 @@ After SIGTERM, running tasks finish; a second SIGTERM stops at once.`,
 			if err != nil {
 				return err
 			}
-			to := newTargets(dir, before, kinds != "" && !slices.Contains(words(kinds), "command"))
-			served, err := shippedHandlers(words(kinds), to)
+			to := newTargetDrivers(dir, before, kinds != "" && !slices.Contains(splitList(kinds), "command"))
+			served, err := builtinHandlers(splitList(kinds), to)
 			if err != nil {
 				return err
 			}
 			if served["deploy"] != nil {
-				go a.guard(cmd.Context(), to)
-				o.deploys = to
+				go a.monitorTargets(cmd.Context(), to)
+				o.deployTargets = to
 			}
-			return a.work(cmd.Context(), o, served)
+			return a.runWorker(cmd.Context(), o, served)
 		},
 	}
-	o.flags(cmd)
+	o.addFlags(cmd)
 	cmd.Flags().StringVar(&kinds, "kinds", "", "`KINDS` of tasks, separated by commas (default: all shipped ones)")
 	cmd.Flags().StringVar(&o.targets, "targets", "", "`DIR` for the environments of the local deploy target (default: in the data directory in use)")
 	cmd.AddCommand(a.workerExecCommand())
@@ -111,16 +111,16 @@ its arguments.`,
 				return err
 			}
 			args := append([]string{program}, command[1:]...)
-			return a.work(cmd.Context(), o, map[string]workers.Handler{kind: exec.Handler{Args: args}})
+			return a.runWorker(cmd.Context(), o, map[string]workers.Handler{kind: exec.Handler{Args: args}})
 		},
 	}
-	o.flags(cmd)
+	o.addFlags(cmd)
 	cmd.Flags().StringVar(&kind, "kind", "", "`KIND` of tasks to do")
 	return cmd
 }
 
-// findProgram is name as a path that holds in every directory. A program that
-// is not there is told now, and not by every task.
+// findProgram resolves name to an absolute path, so that a missing program is
+// reported at startup rather than by every task.
 func findProgram(name string) (string, error) {
 	found, err := osexec.LookPath(name)
 	if err != nil {
@@ -133,46 +133,48 @@ func findProgram(name string) (string, error) {
 	return filepath.Abs(found)
 }
 
-// targetsFolder is the folder of the local deploy target below a data directory.
+// targetsFolder is the subdirectory of a data directory that holds the local deploy
+// target.
 const targetsFolder = "targets"
 
-// targetsDir is where the local deploy target keeps its environments: the
-// folder that is named, or one below the data directory in use. before is where
-// workers kept them that did not look which one is in use.
-func (a *app) targetsDir(named string) (dir, before string, err error) {
-	if named != "" {
-		dir, err = filepath.Abs(named)
+// targetsDir returns the directory for the local deploy target's environments:
+// flagValue, or a subdirectory of the data directory in use. legacyDir is where
+// earlier versions, which ignored the data directory in use, stored them.
+func (a *app) targetsDir(flagValue string) (dir, legacyDir string, err error) {
+	if flagValue != "" {
+		dir, err = filepath.Abs(flagValue)
 		return dir, "", err
 	}
-	users, err := (&app{}).serverDir()
+	defaultDataDir, err := (&app{}).serverDataDir()
 	if err != nil {
 		return "", "", err
 	}
-	file, given, err := a.workerFile()
+	file, given, err := a.workerCredentialFile()
 	if err != nil {
 		return "", "", err
 	}
 	data, err := filepath.Abs(filepath.Dir(file))
-	if _, missing := os.Stat(filepath.Join(data, "jetstream")); given && missing != nil { // the server's data is not here
-		data = users
+	if _, missing := os.Stat(filepath.Join(data, "jetstream")); given && missing != nil { // the credential is not in a server's data directory
+		data = defaultDataDir
 	}
-	if data != users {
-		before = filepath.Join(users, targetsFolder)
+	if data != defaultDataDir {
+		legacyDir = filepath.Join(defaultDataDir, targetsFolder)
 	}
-	return filepath.Join(data, targetsFolder), before, err
+	return filepath.Join(data, targetsFolder), legacyDir, err
 }
 
-// shippedHandlers gives the handlers of the kinds that come with Penstock.
-func shippedHandlers(kinds []string, to *targets) (map[string]workers.Handler, error) {
+// builtinHandlers returns the handlers for the given built-in task kinds, or for all
+// of them if kinds is empty.
+func builtinHandlers(kinds []string, to *targetDrivers) (map[string]workers.Handler, error) {
 	all := map[string]workers.Handler{
 		"build":   build.New(build.Options{}),
 		"image":   image.Handler{},
 		"test":    test.New(test.Options{}),
 		"scan":    scan.New(scan.Options{}),
-		"deploy":  deploy.New(to.drivers()),
+		"deploy":  deploy.New(to.byName()),
 		"notify":  notify.New(notify.Options{}),
 		"command": command.Handler{},
-		"sample":  sample.New(sample.Options{Commands: !to.closed, Targets: to.drivers()}),
+		"sample":  sample.New(sample.Options{Commands: !to.commandsDisabled, Targets: to.byName()}),
 	}
 	if len(kinds) == 0 {
 		return all, nil
@@ -188,30 +190,30 @@ func shippedHandlers(kinds []string, to *targets) (map[string]workers.Handler, e
 	return served, nil
 }
 
-// work runs a worker until it is told to stop.
-func (a *app) work(ctx context.Context, o workerOptions, kinds map[string]workers.Handler) error {
-	cred, err := a.workerCredential()
+// runWorker runs a worker until ctx is canceled.
+func (a *app) runWorker(ctx context.Context, o workerOptions, kinds map[string]workers.Handler) error {
+	cred, err := a.loadWorkerCredential()
 	if err != nil {
 		return err
 	}
-	if o.dir != "" { // tasks' commands run in other directories than this process
+	if o.dir != "" { // task commands run in other working directories
 		if o.dir, err = filepath.Abs(o.dir); err != nil {
 			return err
 		}
 	}
-	log := logger(a.stderr, o.debug)
-	conn, err := bus.Connect(ctx, cred, bus.WithRole("worker"), bus.WithLogger(log), bus.Wait(), bus.ReadAgain(a.workerCredential))
+	log := newLogger(a.stderr, o.debug)
+	conn, err := bus.Connect(ctx, cred, bus.WithRole("worker"), bus.WithLogger(log), bus.Wait(), bus.ReadAgain(a.loadWorkerCredential))
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	options := workers.Options{Conn: workers.OnBus(conn), Kinds: kinds, Pool: cred.Pool, Concurrency: o.slots,
 		Dir: o.dir, Name: o.name, Version: engine.Version(), DrainTimeout: o.drain, Log: log}
-	if to := o.deploys; to != nil {
-		options.Targets, options.TargetKinds = to.running, slices.Sorted(maps.Keys(to.drivers()))
-		go a.answer(ctx, conn, to)
+	if to := o.deployTargets; to != nil {
+		options.Targets, options.TargetKinds = to.runningTargets, slices.Sorted(maps.Keys(to.byName()))
+		go a.serveApplicationLogs(ctx, conn, to)
 		options.Greeted = func(info events.ServerInfo) {
-			if err := to.greet(info); err != nil {
+			if err := to.setServerInfo(info); err != nil {
 				log.Error("what is deployed here cannot be taken over", "error", err)
 			}
 		}
@@ -220,23 +222,23 @@ func (a *app) work(ctx context.Context, o workerOptions, kinds map[string]worker
 	if err != nil {
 		return err
 	}
-	a.remark(log, fmt.Sprintf("worker serves %s on %s", strings.Join(slices.Sorted(maps.Keys(kinds)), ", "), cred.URL))
-	go hardStop(ctx, a.stderr)
-	return stopped(ctx, w.Run(ctx))
+	a.noteOrLog(log, fmt.Sprintf("worker serves %s on %s", strings.Join(slices.Sorted(maps.Keys(kinds)), ", "), cred.URL))
+	go exitOnSecondSignal(ctx, a.stderr)
+	return ignoreCanceled(ctx, w.Run(ctx))
 }
 
-// workerFile finds a worker's credential: the one that is named, or the one
-// that the server on this host wrote beside the administrator's.
-func (a *app) workerFile() (path string, named bool, err error) {
-	if path = cmp.Or(a.credential, os.Getenv("PENSTOCK_CREDENTIAL")); path != "" {
+// workerCredentialFile returns the path of the worker's credential: the one that the
+// user specified, or else the one in the local server's data directory.
+func (a *app) workerCredentialFile() (path string, explicit bool, err error) {
+	if path = cmp.Or(a.credentialFlag, os.Getenv("PENSTOCK_CREDENTIAL")); path != "" {
 		return path, true, nil
 	}
-	dir, err := a.dataDir()
+	dir, err := a.findDataDir()
 	return filepath.Join(dir, engine.WorkerFile), false, err
 }
 
-func (a *app) workerCredential() (*bus.Credential, error) {
-	path, _, err := a.workerFile()
+func (a *app) loadWorkerCredential() (*bus.Credential, error) {
+	path, _, err := a.workerCredentialFile()
 	if err != nil {
 		return nil, err
 	}
@@ -251,22 +253,22 @@ func (a *app) workerCredential() (*bus.Credential, error) {
 	return cred, nil
 }
 
-// dataDir is where the server on this host keeps its data, as far as it is known.
-func (a *app) dataDir() (string, error) {
-	if a.data != "" || os.Getenv("PENSTOCK_DATA") != "" {
-		return a.serverDir()
+// findDataDir returns the best guess for the local server's data directory.
+func (a *app) findDataDir() (string, error) {
+	if a.dataFlag != "" || os.Getenv("PENSTOCK_DATA") != "" {
+		return a.serverDataDir()
 	}
 	if _, err := os.Stat(filepath.Join(".penstock", engine.WorkerFile)); err == nil {
 		return ".penstock", nil
 	}
-	if p, ok := a.localServer(); ok {
+	if p, ok := a.findLocalServer(); ok {
 		return filepath.Dir(p.path), nil
 	}
-	return a.serverDir()
+	return a.serverDataDir()
 }
 
-// superviseCommand is what a deploy target starts for an environment; people
-// never call it.
+// superviseCommand is the hidden command that a deploy target runs to supervise an
+// environment.
 func (a *app) superviseCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:                "supervise --dir DIR",
@@ -279,51 +281,51 @@ func (a *app) superviseCommand() *cobra.Command {
 				main, args = docker.Main, args[1:]
 			}
 			if code := main(args); code != 0 {
-				return &failure{exit: code, message: fmt.Sprintf("supervise ended with %d", code)}
+				return &failure{exitCode: code, message: fmt.Sprintf("supervise ended with %d", code)}
 			}
 			return nil
 		},
 	}
 }
 
-// targets are what a worker can deploy to.
-type targets struct {
+// targetDrivers holds the drivers of the targetDrivers that a worker can deploy to.
+type targetDrivers struct {
 	local   *local.Driver
 	docker  *docker.Driver
 	command *tools.Driver
 	git     *gitops.Driver
 	kube    *kubernetes.Driver
-	// closed says that the worker runs no commands of definitions.
-	closed bool
+	// commandsDisabled is set if the worker must not run commands from definitions.
+	commandsDisabled bool
 }
 
-// newTargets gives the targets that keep what they know in dir. before is where
-// an earlier version did.
-func newTargets(dir, before string, closed bool) *targets {
-	return &targets{
-		closed:  closed,
-		local:   local.New(local.Options{Dir: dir, Before: before, Greeted: true}),
-		docker:  docker.New(docker.Options{Dir: filepath.Join(dir, ".docker")}), // no environment has such a folder
-		command: tools.New(tools.Options{Dir: filepath.Join(dir, ".command")}),
-		git:     gitops.New(gitops.Options{Dir: filepath.Join(dir, ".gitops"), Edit: parse.Replace, Commands: !closed}),
-		kube:    kubernetes.New(kubernetes.Options{Dir: filepath.Join(dir, ".kubernetes")}),
+// newTargetDrivers returns drivers that store their state in dir. legacyDir is where
+// an earlier version stored it.
+func newTargetDrivers(dir, legacyDir string, commandsDisabled bool) *targetDrivers {
+	return &targetDrivers{
+		commandsDisabled: commandsDisabled,
+		local:            local.New(local.Options{Dir: dir, Before: legacyDir, Greeted: true}),
+		docker:           docker.New(docker.Options{Dir: filepath.Join(dir, ".docker")}), // the leading dot avoids a clash with environment names
+		command:          tools.New(tools.Options{Dir: filepath.Join(dir, ".command")}),
+		git:              gitops.New(gitops.Options{Dir: filepath.Join(dir, ".gitops"), Edit: parse.Replace, Commands: !commandsDisabled}),
+		kube:             kubernetes.New(kubernetes.Options{Dir: filepath.Join(dir, ".kubernetes")}),
 	}
 }
 
-// drivers are the targets by their key in an environment.
-func (t *targets) drivers() map[string]deploy.Driver {
+// byName returns the enabled byName by their key in an environment definition.
+func (t *targetDrivers) byName() map[string]deploy.Driver {
 	all := map[string]deploy.Driver{"local": t.local, "docker": t.docker, "git": t.git, "kubernetes": t.kube}
-	if !t.closed {
+	if !t.commandsDisabled {
 		all["command"] = t.command
 	}
 	return all
 }
 
-func (t *targets) running() []events.TargetInfo {
+func (t *targetDrivers) runningTargets() []events.TargetInfo {
 	return slices.Concat(t.local.Targets(), t.docker.Targets(), t.command.Targets(), t.git.Targets(), t.kube.Targets())
 }
 
-func (t *targets) greet(info events.ServerInfo) error {
+func (t *targetDrivers) setServerInfo(info events.ServerInfo) error {
 	t.docker.Greet(info)
 	t.command.Greet(info)
 	t.git.Greet(info)
@@ -331,21 +333,22 @@ func (t *targets) greet(info events.ServerInfo) error {
 	return t.local.Greet(info)
 }
 
-// guard keeps what is live alive: it starts supervisors that are missing.
-func (a *app) guard(ctx context.Context, t *targets) {
+// monitorTargets keeps live deployments running by starting any missing supervisors.
+func (a *app) monitorTargets(ctx context.Context, t *targetDrivers) {
 	go t.docker.Guard(ctx)
-	if !t.closed {
+	if !t.commandsDisabled {
 		go t.command.Guard(ctx)
 	}
 	go t.git.Guard(ctx)
 	go t.kube.Guard(ctx)
 	if err := t.local.Guard(ctx); err != nil && ctx.Err() == nil {
-		a.remark(logger(a.stderr, false), "the local deploy target is not watched: "+err.Error())
+		a.noteOrLog(newLogger(a.stderr, false), "the local deploy target is not watched: "+err.Error())
 	}
 }
 
-// answer tells the engine what applications that this worker deployed print.
-func (a *app) answer(ctx context.Context, conn *bus.Conn, t *targets) {
+// serveApplicationLogs responds to the engine's requests for the output of
+// applications that this worker deployed.
+func (a *app) serveApplicationLogs(ctx context.Context, conn *bus.Conn, t *targetDrivers) {
 	err := conn.Answer(ctx, events.TopicDeployed, func(request []byte) []byte {
 		var q events.ReadDeployed
 		if json.Unmarshal(request, &q) != nil {
@@ -358,10 +361,10 @@ func (a *app) answer(ctx context.Context, conn *bus.Conn, t *targets) {
 		if !here {
 			return nil
 		}
-		p, _ := json.Marshal(out) // texts always encode
+		p, _ := json.Marshal(out) // strings always encode
 		return p
 	})
 	if err != nil && ctx.Err() == nil {
-		a.note("the output of applications on this host is not available: %v", err)
+		a.printNote("the output of applications on this host is not available: %v", err)
 	}
 }

@@ -11,55 +11,55 @@ import (
 	"time"
 )
 
-// customer is a client of the service in production that asks all the time
-// and remembers every answer.
-type customer struct {
-	stop  context.CancelFunc
-	ended sync.WaitGroup
+// loadClient continuously sends requests to the production service and counts the
+// responses.
+type loadClient struct {
+	stop context.CancelFunc
+	wg   sync.WaitGroup
 
 	mu     sync.Mutex
-	counts counts
+	counts requestCounts
 }
 
-// counts are requests and what came of them.
-type counts struct {
+// requestCounts summarizes the requests that a loadClient has sent.
+type requestCounts struct {
 	sent, failed int
-	versions     map[string]int // answers by the version that gave them
-	trouble      string         // of the last failed one
+	versions     map[string]int // number of responses from each version
+	lastError    string         // error of the last failed request
 }
 
 const (
-	customerPace    = 8 * time.Millisecond // between two requests of one connection
-	customerThreads = 2
+	requestInterval   = 8 * time.Millisecond // between requests on one connection
+	clientConnections = 2
 )
 
-// newCustomer begins to send requests to url.
-func newCustomer(url string) *customer {
+// startLoadClient starts sending requests to url.
+func startLoadClient(url string) *loadClient {
 	ctx, stop := context.WithCancel(context.Background())
-	c := &customer{stop: stop, counts: counts{versions: map[string]int{}}}
-	for range customerThreads {
-		c.ended.Go(func() { c.ask(ctx, url) })
+	c := &loadClient{stop: stop, counts: requestCounts{versions: map[string]int{}}}
+	for range clientConnections {
+		c.wg.Go(func() { c.sendRequests(ctx, url) })
 	}
 	return c
 }
 
-func (c *customer) ask(ctx context.Context, url string) {
+func (c *loadClient) sendRequests(ctx context.Context, url string) {
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{}}
 	defer client.CloseIdleConnections()
-	for tick := time.NewTicker(customerPace); ; {
+	for tick := time.NewTicker(requestInterval); ; {
 		select {
 		case <-ctx.Done():
 			tick.Stop()
 			return
 		case <-tick.C:
 		}
-		// Not bound to ctx: a request that was sent is waited for.
-		version, err := get(client, url)
+		// The request ignores ctx so that stopping the client does not count as a failure.
+		version, err := fetchVersion(client, url)
 		c.mu.Lock()
 		c.counts.sent++
 		if err != nil {
 			c.counts.failed++
-			c.counts.trouble = err.Error()
+			c.counts.lastError = err.Error()
 		} else {
 			c.counts.versions[version]++
 		}
@@ -67,8 +67,8 @@ func (c *customer) ask(ctx context.Context, url string) {
 	}
 }
 
-// get asks for the page and gives the version that answered.
-func get(client *http.Client, url string) (string, error) {
+// fetchVersion requests url and returns the version that responded.
+func fetchVersion(client *http.Client, url string) (string, error) {
 	resp, err := client.Get(url)
 	if err != nil {
 		return "", err
@@ -85,8 +85,8 @@ func get(client *http.Client, url string) (string, error) {
 	return version, nil
 }
 
-// seen gives the counts until now.
-func (c *customer) seen() counts {
+// snapshot returns a copy of the current counts.
+func (c *loadClient) snapshot() requestCounts {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	out := c.counts
@@ -94,9 +94,9 @@ func (c *customer) seen() counts {
 	return out
 }
 
-// close stops asking, and gives the counts at the end.
-func (c *customer) close() counts {
+// close stops the client and returns the final counts.
+func (c *loadClient) close() requestCounts {
 	c.stop()
-	c.ended.Wait()
-	return c.seen()
+	c.wg.Wait()
+	return c.snapshot()
 }

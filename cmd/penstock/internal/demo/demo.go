@@ -1,16 +1,15 @@
-// Package demo is the demonstration of Penstock: a real service taken to
-// production by a real server and real workers, told as a story.
+// Package demo implements penstock demo, a narrated walkthrough in which a real
+// server and real workers take a service to production.
 //
-// It makes a directory of its own below the system's temporary one, with
-// everything in it: the data of the server, a git repository, credentials,
-// the deployed processes. Server and workers are child processes of this
-// program, so that killing them is real. Nothing outside that directory is
-// read or written but the Go build cache, and no port is fixed, so that any
-// number of demonstrations may run at a time.
+// Everything lives in one temporary directory: the server's data, a Git repository,
+// credentials and the deployed processes. The server and workers are child
+// processes, so the demo can really kill them. Nothing outside that directory is
+// read or written except the Go build cache, and no port is fixed, so several demos
+// can run at the same time.
 //
-// Every claim of the story is checked against what the server, the target and
-// a client of the service say themselves; the first one that does not hold
-// ends the demonstration with an error. Whatever ends it, no process is left.
+// Every claim in the narration is checked against the server, the deploy target and
+// a client of the service. The first failed check ends the demo with an error. All
+// processes are stopped however the demo ends.
 package demo
 
 import (
@@ -28,29 +27,29 @@ import (
 	"time"
 )
 
-// Options say how the story is told.
+// Options configures the demo.
 type Options struct {
-	Yes  bool // make the approvals without asking
-	Keep bool // leave the directory, and a server that shows it
-	// In and Out are where the person is. Terminal says that both are a
-	// terminal; without one nothing is asked.
+	Yes  bool // approve without prompting
+	Keep bool // keep the directory and leave a server running
+	// In and Out are the user's input and output. Terminal is set if both are a
+	// terminal; otherwise the demo does not prompt.
 	In       io.Reader
 	Out      io.Writer
 	Terminal bool
 	Colour   bool
-	// Executable is the penstock program that becomes server and worker.
+	// Executable is the path of the penstock binary to run as server and worker.
 	Executable string
-	// Command is how the reader starts that program: "penstock".
+	// Command is what the user types to run that binary, such as "penstock".
 	Command string
 }
 
-// ErrQuit is what ends a demonstration that its reader had enough of.
+// ErrQuit indicates that the user quit the demo.
 var ErrQuit = errors.New("the reader had enough")
 
-// Run tells the story. Its error says which claim did not hold, or what was
-// missing. It returns nil when the reader quit.
+// Run runs the demo. Its error names the failed check or missing prerequisite. It
+// returns nil if the user quits.
 func Run(ctx context.Context, o Options) (err error) {
-	if err := ready(ctx); err != nil {
+	if err := checkPrerequisites(ctx); err != nil {
 		return err
 	}
 	dir, err := os.MkdirTemp("", "penstock-demo-")
@@ -60,40 +59,40 @@ func Run(ctx context.Context, o Options) (err error) {
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real
 	}
-	heeding, free := heedSignals(ctx)
-	defer free()
+	signalCtx, stopSignals := handleSignals(ctx)
+	defer stopSignals()
 	n := newNarrator(o)
 	defer n.close()
 	if !o.Terminal && !o.Yes {
-		n.line("this is no terminal: all approvals are given automatically, as with --yes", "")
+		n.printStep("this is no terminal: all approvals are given automatically, as with --yes", "")
 		o.Yes = true
 	}
-	ctx, lost := context.WithCancelCause(heeding)
-	s := &story{options: o, layout: layout{dir}, narrator: n, began: time.Now(),
-		stand: &stand{layout: layout{dir}, executable: o.Executable, lost: lost}}
+	ctx, abort := context.WithCancelCause(signalCtx)
+	s := &walkthrough{options: o, dirLayout: dirLayout{dir}, narrator: n, start: time.Now(),
+		procs: &processManager{dirLayout: dirLayout{dir}, executable: o.Executable, onUnexpectedExit: abort}}
 	defer func() {
-		interrupted := heeding.Err() != nil
-		lost(nil)
-		err = s.end(interrupted, err)
+		interrupted := signalCtx.Err() != nil
+		abort(nil)
+		err = s.cleanUp(interrupted, err)
 	}()
-	return s.tell(ctx)
+	return s.runChapters(ctx)
 }
 
-// ready reports what the demonstration needs and does not find.
-func ready(ctx context.Context) error {
+// checkPrerequisites returns an error if the platform or a required tool is missing.
+func checkPrerequisites(ctx context.Context) error {
 	if runtime.GOOS == "windows" {
 		return errors.New("the demonstration deploys to processes on this machine, which needs Linux, macOS or another Unix")
 	}
-	for _, tool := range []struct{ name, is, how string }{
+	for _, tool := range []struct{ name, reason, fix string }{
 		{"git", "the demonstration builds from a real repository", "install it from your package manager, or from https://git-scm.com"},
 		{"go", "the demonstration compiles and tests a real service", "install the Go toolchain from https://go.dev/dl, or put its bin directory into PATH"},
 	} {
 		if _, err := exec.LookPath(tool.name); err != nil {
-			return fmt.Errorf("%s was not found in PATH: %s; %s", tool.name, tool.is, tool.how)
+			return fmt.Errorf("%s was not found in PATH: %s; %s", tool.name, tool.reason, tool.fix)
 		}
 	}
-	// A go that cannot run, such as a version manager's empty shell, would
-	// only show as a failed build.
+	// A broken go command, such as a version manager's shim with no toolchain, would
+	// otherwise show up only as a failed build.
 	if out, err := exec.CommandContext(ctx, "go", "version").CombinedOutput(); err != nil {
 		return fmt.Errorf("go does not run: %w: %s", err, strings.TrimSpace(string(out)))
 	}
@@ -102,14 +101,14 @@ func ready(ctx context.Context) error {
 
 var errHangup = errors.New("the terminal was closed")
 
-// heedSignals ends the context when the terminal is closed, too, and keeps a
-// second Ctrl-C from ending this program while it puts everything away.
-func heedSignals(parent context.Context) (context.Context, func()) {
+// handleSignals returns a context that is also canceled when the terminal closes. It
+// also keeps a second Ctrl-C from killing the process during cleanup.
+func handleSignals(parent context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	ch := make(chan os.Signal, 8)
 	signal.Notify(ch, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	go func() {
-		for sig := range ch { // the others end the parent
+		for sig := range ch { // SIGINT and SIGTERM cancel the parent context
 			if sig == syscall.SIGHUP {
 				cancel(errHangup)
 			}
@@ -118,17 +117,17 @@ func heedSignals(parent context.Context) (context.Context, func()) {
 	return ctx, func() { signal.Stop(ch); close(ch); cancel(nil) }
 }
 
-// layout is where things lie in the directory of a demonstration.
-type layout struct{ dir string }
+// dirLayout provides the paths inside the demo's directory.
+type dirLayout struct{ dir string }
 
-func (l layout) data() string       { return filepath.Join(l.dir, "server") }
-func (l layout) targets() string    { return filepath.Join(l.dir, "targets") }
-func (l layout) work() string       { return filepath.Join(l.dir, "work") }
-func (l layout) workflows() string  { return filepath.Join(l.dir, "workflows") }
-func (l layout) repository() string { return filepath.Join(l.dir, "shop") }
-func (l layout) logs() string       { return filepath.Join(l.dir, "log") }
+func (l dirLayout) dataDir() string       { return filepath.Join(l.dir, "server") }
+func (l dirLayout) targetsDir() string    { return filepath.Join(l.dir, "targets") }
+func (l dirLayout) workDir() string       { return filepath.Join(l.dir, "work") }
+func (l dirLayout) workflowsDir() string  { return filepath.Join(l.dir, "workflows") }
+func (l dirLayout) repositoryDir() string { return filepath.Join(l.dir, "shop") }
+func (l dirLayout) logDir() string        { return filepath.Join(l.dir, "log") }
 
-// credential is the file of somebody's credential.
-func (l layout) credential(name string) string { return filepath.Join(l.dir, name+".json") }
+// credentialFile returns the path of the named user's credentialFile.
+func (l dirLayout) credentialFile(name string) string { return filepath.Join(l.dir, name+".json") }
 
-func (l layout) environment(name string) string { return filepath.Join(l.targets(), name) }
+func (l dirLayout) environmentDir(name string) string { return filepath.Join(l.targetsDir(), name) }

@@ -11,83 +11,85 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// happened is an event that Penstock sent.
-type happened struct {
+// decodedEvent is a Penstock event with its decoded data.
+type decodedEvent struct {
 	event *events.Event
 	events.Happening
 }
 
-// feed is the chat bot: it follows what Penstock reports, with a credential
-// of its own, and remembers it.
-type feed struct {
-	tell func(happened) // told of each event, one after the other
+// eventFeed acts as a chat bot: it follows Penstock's events with its own credential
+// and stores them.
+type eventFeed struct {
+	onEvent func(decodedEvent) // called for each event, in order
 
-	mu   sync.Mutex
-	all  []happened
-	more chan struct{} // closed when something came
+	mu       sync.Mutex
+	received []decodedEvent
+	changed  chan struct{} // closed when an event arrives
 }
 
-func newFeed(tell func(happened)) *feed { return &feed{tell: tell, more: make(chan struct{})} }
+func newEventFeed(onEvent func(decodedEvent)) *eventFeed {
+	return &eventFeed{onEvent: onEvent, changed: make(chan struct{})}
+}
 
-// follow collects events until ctx ends. The first event of the bus, that the
-// definitions are in force, is behind it: what comes after is never missed.
-func (f *feed) follow(ctx context.Context, conn *bus.Conn) error {
+// follow collects events until ctx is canceled. It starts after the first event,
+// which reports the applied definitions, so it misses nothing later.
+func (f *eventFeed) follow(ctx context.Context, conn *bus.Conn) error {
 	return conn.Follow(ctx, bus.FollowOptions{After: 1}, func(_ context.Context, e *events.Event) error {
 		h, err := events.DecodeHappening(e)
 		if err != nil {
-			return nil // an event of somebody else
+			return nil // not a Penstock event
 		}
-		one := happened{e, *h}
-		f.tell(one)
+		one := decodedEvent{e, *h}
+		f.onEvent(one)
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.all = append(f.all, one)
-		close(f.more)
-		f.more = make(chan struct{})
+		f.received = append(f.received, one)
+		close(f.changed)
+		f.changed = make(chan struct{})
 		return nil
 	})
 }
 
-// seen gives what came until now that match takes, and a channel that is
-// closed when more has come.
-func (f *feed) seen(match func(happened) bool) ([]happened, <-chan struct{}) {
+// matching returns the events received so far that satisfy match, and a channel that
+// is closed when the next event arrives.
+func (f *eventFeed) matching(match func(decodedEvent) bool) ([]decodedEvent, <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var found []happened
-	for _, h := range f.all {
+	var found []decodedEvent
+	for _, h := range f.received {
 		if match(h) {
 			found = append(found, h)
 		}
 	}
-	return found, f.more
+	return found, f.changed
 }
 
-// patience is how long the story waits for one thing.
-const patience = 3 * time.Minute
+// awaitTimeout is how long the demo waits for one event.
+const awaitTimeout = 3 * time.Minute
 
-// await gives the first event that match takes, whether it came already or is
-// to come.
-func (f *feed) await(ctx context.Context, what string, match func(happened) bool) happened {
-	late := time.NewTimer(patience)
-	defer late.Stop()
+// await returns the first event that satisfies match, waiting for it if necessary.
+func (f *eventFeed) await(ctx context.Context, what string, match func(decodedEvent) bool) decodedEvent {
+	timeout := time.NewTimer(awaitTimeout)
+	defer timeout.Stop()
 	for {
-		found, more := f.seen(match)
+		found, more := f.matching(match)
 		if len(found) > 0 {
 			return found[0]
 		}
 		select {
 		case <-ctx.Done():
-			check(context.Cause(ctx))
-		case <-late.C:
-			check(fmt.Errorf("%s did not happen within %s", what, patience))
+			abortOnError(context.Cause(ctx))
+		case <-timeout.C:
+			abortOnError(fmt.Errorf("%s did not happen within %s", what, awaitTimeout))
 		case <-more:
 		}
 	}
 }
 
-// of selects events of a run by type and, unless it is empty, state.
-func of(run, state string, types ...string) func(happened) bool {
-	return func(h happened) bool {
+// matchRunEvent returns a predicate for a run's events matchRunEvent the given types. An empty
+// state matches any state.
+func matchRunEvent(run, state string, types ...string) func(decodedEvent) bool {
+	return func(h decodedEvent) bool {
 		return h.Run == run && (state == "" || h.State == state) && slices.Contains(types, h.event.Type)
 	}
 }

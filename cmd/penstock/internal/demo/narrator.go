@@ -12,41 +12,41 @@ import (
 	"unicode/utf8"
 )
 
-// narrator writes the story. On a terminal the last line shows what goes on
-// and for how long; elsewhere a line says so when it takes long. It may be
-// used by several goroutines.
+// narrator prints the demo's output. On a terminal, the last line shows the current
+// activity and its elapsed time; otherwise, a line is printed when an activity is
+// slow. It is safe for concurrent use.
 type narrator struct {
-	out              io.Writer
-	terminal, colour bool
-	began            time.Time
-	stop             chan struct{}
-	ended            sync.WaitGroup
+	out             io.Writer
+	terminal, color bool
+	start           time.Time
+	stop            chan struct{}
+	wg              sync.WaitGroup
 
-	mu    sync.Mutex
-	doing string    // what goes on; empty for nothing
-	since time.Time // when it began, or was last told
-	shown bool      // it stands on the last line
+	mu          sync.Mutex
+	activity    string    // current activity; empty if none
+	since       time.Time // when the activity started or the last line was printed
+	statusShown bool      // the status line is on the terminal
 }
 
 const (
-	hintColumn = 86              // where the commands begin that show more
-	slow       = 5 * time.Second // after which a line tells that something goes on
+	hintColumn           = 86              // column at which suggested commands start
+	slowActivityInterval = 5 * time.Second // between "still running" lines when not on a terminal
 )
 
 func newNarrator(o Options) *narrator {
-	n := &narrator{out: o.Out, terminal: o.Terminal, colour: o.Colour, began: time.Now(), stop: make(chan struct{})}
-	n.ended.Go(n.tick)
+	n := &narrator{out: o.Out, terminal: o.Terminal, color: o.Colour, start: time.Now(), stop: make(chan struct{})}
+	n.wg.Go(n.refreshStatusLoop)
 	return n
 }
 
 func (n *narrator) close() {
 	close(n.stop)
-	n.ended.Wait()
-	n.doingNow("")
+	n.wg.Wait()
+	n.setActivity("")
 }
 
-// tick keeps the moving line moving.
-func (n *narrator) tick() {
+// refreshStatusLoop updates the status line until the narrator is closed.
+func (n *narrator) refreshStatusLoop() {
 	period := time.Second
 	if n.terminal {
 		period = 100 * time.Millisecond
@@ -62,88 +62,91 @@ func (n *narrator) tick() {
 		n.mu.Lock()
 		waited := time.Since(n.since)
 		switch {
-		case n.doing == "":
+		case n.activity == "":
 		case n.terminal:
-			fmt.Fprintf(n.out, "\r\x1b[K%s  %s … %.1fs", n.clock(), n.doing, waited.Seconds())
-			n.shown = true
-		case waited >= slow:
-			fmt.Fprintf(n.out, "%s  %s goes on\n", n.clock(), n.doing)
+			fmt.Fprintf(n.out, "\r\x1b[K%s  %s … %.1fs", n.formatElapsed(), n.activity, waited.Seconds())
+			n.statusShown = true
+		case waited >= slowActivityInterval:
+			fmt.Fprintf(n.out, "%s  %s goes on\n", n.formatElapsed(), n.activity)
 			n.since = time.Now()
 		}
 		n.mu.Unlock()
 	}
 }
 
-// doingNow says what goes on from now on; empty text is nothing.
-func (n *narrator) doingNow(what string) {
+// setActivity sets the activity in the status line. An empty string clears it.
+func (n *narrator) setActivity(what string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.clear()
-	n.doing, n.since = what, time.Now()
+	n.clearStatusLine()
+	n.activity, n.since = what, time.Now()
 }
 
-func (n *narrator) clear() {
-	if n.shown {
+func (n *narrator) clearStatusLine() {
+	if n.statusShown {
 		fmt.Fprint(n.out, "\r\x1b[K")
-		n.shown = false
+		n.statusShown = false
 	}
 }
 
-func (n *narrator) clock() string { return fmt.Sprintf("%5.1fs", time.Since(n.began).Seconds()) }
-
-// chapter begins a part of the story.
-func (n *narrator) chapter(title string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.clear()
-	fmt.Fprintf(n.out, "\n%s\n", n.paint("1", title))
+func (n *narrator) formatElapsed() string {
+	return fmt.Sprintf("%5.1fs", time.Since(n.start).Seconds())
 }
 
-// line says that something happened, and which command shows more.
-func (n *narrator) line(what, more string) {
+// printHeading prints the title of a section of the demo.
+func (n *narrator) printHeading(title string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.clear()
-	what = clean(what)
-	text := n.clock() + "  " + what
-	if more != "" {
-		text += strings.Repeat(" ", max(2, hintColumn-utf8.RuneCountInString(text))) + n.paint("2", "$ "+more)
+	n.clearStatusLine()
+	fmt.Fprintf(n.out, "\n%s\n", n.colorize("1", title))
+}
+
+// printStep prints a timestamped printStep, followed by an optional command that shows
+// more detail.
+func (n *narrator) printStep(what, command string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.clearStatusLine()
+	what = stripControlChars(what)
+	text := n.formatElapsed() + "  " + what
+	if command != "" {
+		text += strings.Repeat(" ", max(2, hintColumn-utf8.RuneCountInString(text))) + n.colorize("2", "$ "+command)
 	}
 	fmt.Fprintln(n.out, text)
 	n.since = time.Now()
 }
 
-// holds says that a claim of the story was checked and holds.
-func (n *narrator) holds(what string) { n.line(n.paint("32", "✓")+" "+what, "") }
+// printPassedCheck prints a line with a check mark.
+func (n *narrator) printPassedCheck(what string) { n.printStep(n.colorize("32", "✓")+" "+what, "") }
 
-// text writes a block as it is, each line indented.
-func (n *narrator) text(block string) {
+// printBlock prints a block of printBlock, indented.
+func (n *narrator) printBlock(block string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.clear()
+	n.clearStatusLine()
 	for line := range strings.Lines(strings.TrimRight(block, "\n")) {
-		fmt.Fprintln(n.out, "        "+strings.TrimRight(clean(line), "\n"))
+		fmt.Fprintln(n.out, "        "+strings.TrimRight(stripControlChars(line), "\n"))
 	}
 }
 
-// write writes text with nothing before it, such as a question.
-func (n *narrator) write(text string) {
+// printRaw prints text, such as a prompt, with no prefix.
+func (n *narrator) printRaw(text string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.clear()
+	n.clearStatusLine()
 	fmt.Fprint(n.out, text)
 }
 
-func (n *narrator) paint(code, text string) string {
-	if !n.colour {
+func (n *narrator) colorize(code, text string) string {
+	if !n.color {
 		return text
 	}
 	return "\x1b[" + code + "m" + text + "\x1b[0m"
 }
 
-// clean takes out what a terminal would obey instead of show; the colours of
-// this program stay.
-func clean(s string) string {
+// stripControlChars removes control characters, except newlines, tabs and the escape
+// character that colors need.
+func stripControlChars(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '\n' || r == '\t' || r == '\x1b' || !unicode.IsControl(r) && !unicode.Is(unicode.Bidi_Control, r) {
 			return r
@@ -152,8 +155,8 @@ func clean(s string) string {
 	}, s)
 }
 
-// choices is the one question of the story.
-const choices = `
+// decisionMenu is the menu shown at the first approval.
+const decisionMenu = `
         What now?
           m  approve as marta, a release manager
           a  approve as ana, who wrote the change
@@ -162,26 +165,25 @@ const choices = `
           q  quit
 `
 
-// choose asks until the answer is one of the choices.
-func (s *story) choose(ctx context.Context) string {
-	s.narrator.doingNow("")
-	s.narrator.write(choices)
+// promptChoice shows the menu and prompts until the user enters a valid choice.
+func (s *walkthrough) promptChoice(ctx context.Context) string {
+	s.narrator.setActivity("")
+	s.narrator.printRaw(decisionMenu)
 	for {
-		s.narrator.write("        > ")
-		answer := strings.ToLower(strings.TrimSpace(s.typed(ctx)))
+		s.narrator.printRaw("        > ")
+		answer := strings.ToLower(strings.TrimSpace(s.readLine(ctx)))
 		if answer != "" && strings.Contains("mawrq", answer[:1]) {
 			return answer[:1]
 		}
-		s.narrator.write("        m, a, w, r or q?\n")
+		s.narrator.printRaw("        m, a, w, r or q?\n")
 	}
 }
 
-// typed is the next line that the person types. At the end of the input the
-// person has had enough.
-func (s *story) typed(ctx context.Context) string {
-	if s.keyboard == nil {
+// readLine returns the next line of user input. The end of input quits the demo.
+func (s *walkthrough) readLine(ctx context.Context) string {
+	if s.inputLines == nil {
 		lines := make(chan string)
-		s.keyboard = lines
+		s.inputLines = lines
 		go func() {
 			defer close(lines)
 			for in := bufio.NewScanner(s.options.In); in.Scan(); {
@@ -191,11 +193,11 @@ func (s *story) typed(ctx context.Context) string {
 	}
 	select {
 	case <-ctx.Done():
-		check(context.Cause(ctx))
-	case line, ok := <-s.keyboard:
+		abortOnError(context.Cause(ctx))
+	case line, ok := <-s.inputLines:
 		if ok {
 			return line
 		}
 	}
-	panic(failed{ErrQuit})
+	panic(stepFailure{ErrQuit})
 }

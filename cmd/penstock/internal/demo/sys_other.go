@@ -4,7 +4,7 @@ package demo
 
 import "syscall"
 
-// The demonstration needs a Unix and says so; see ready.
-func childAttr() *syscall.SysProcAttr   { return nil }
-func stayingAttr() *syscall.SysProcAttr { return nil }
-func killGroup(int)                     {}
+// These are stubs: checkPrerequisites rejects platforms other than Unix.
+func childAttr() *syscall.SysProcAttr    { return nil }
+func detachedAttr() *syscall.SysProcAttr { return nil }
+func killGroup(int)                      {}

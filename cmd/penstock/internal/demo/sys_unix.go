@@ -4,7 +4,7 @@ package demo
 
 import "syscall"
 
-func killGroup(pid int) { _ = syscall.Kill(-pid, syscall.SIGKILL) } // it may have ended
+func killGroup(pid int) { _ = syscall.Kill(-pid, syscall.SIGKILL) } // it may already have exited
 
-// stayingAttr gives a child a session of its own, which no terminal ends.
-func stayingAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
+// detachedAttr gives a child its own session, so that it survives the terminal.
+func detachedAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }

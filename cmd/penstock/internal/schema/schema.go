@@ -1,6 +1,6 @@
 // Package schema holds the JSON Schema of definition files, for editors. It is
-// generated from the structs of package workflows and their comments, so that
-// it knows the keys that the parser knows, and says of each what it means.
+// generated from the structs and comments of package workflows, so it has the same
+// keys as the parser and a description for each.
 package schema
 
 import _ "embed"

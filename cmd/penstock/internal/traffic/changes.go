@@ -11,24 +11,25 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// Target is where the application runs.
+// Target is a deploy target to benchmark.
 type Target struct {
-	Name      string // as in a definition: "local"
+	Name      string // key in an environment definition, such as "local"
 	Driver    deploy.Driver
 	Settings  map[string]any
 	Artifacts workers.Artifacts
-	Artifact  func(version string) (digest string, err error) // that Serve runs from
+	Artifact  func(version string) (digest string, err error) // builds an artifact that runs Serve
 }
 
-// Result is what the users have seen.
+// Result summarizes the requests of the simulated users.
 type Result struct {
 	Requests, Failed int64
-	Changes          int   // of the version
-	First            error // that went wrong for a user
+	Changes          int   // number of version changes
+	First            error // first request error
 	Took             time.Duration
 }
 
-// environment is what the target is told; its fence rises with each task.
+// environment deploys to a Target directly. Its fencing token increases with each
+// deployment.
 type environment struct {
 	Target
 	grant int64
@@ -38,7 +39,7 @@ func (e *environment) deploy(ctx context.Context, r deploy.Request) (url string,
 	e.grant++
 	r.Attempt, r.Run, r.Environment = fmt.Sprintf("change-%d", e.grant), "bench", "bench"
 	r.Fence, r.Target = events.Fence{Grant: e.grant, Version: 1}, e.Settings
-	result := e.Driver.Deploy(ctx, r, e.Artifacts, silent{})
+	result := e.Driver.Deploy(ctx, r, e.Artifacts, discardReporter{})
 	if result.Outcome != events.Succeeded {
 		return "", fmt.Errorf("deploying by %s: %s: %s", r.Strategy, result.Outcome, result.Error.Message)
 	}
@@ -46,15 +47,15 @@ func (e *environment) deploy(ctx context.Context, r deploy.Request) (url string,
 	return url, nil
 }
 
-type silent struct{}
+type discardReporter struct{}
 
-func (silent) Progress(string) {}
-func (silent) Note(string)     {}
-func (silent) Output(string)   {}
+func (discardReporter) Progress(string) {}
+func (discardReporter) Note(string)     {}
+func (discardReporter) Output(string)   {}
 
-// Measure changes the version by every strategy, forward and back, until the
-// users have sent so many requests.
-func Measure(ctx context.Context, t Target, requests int64, perSecond int, say func(string)) (*Result, error) {
+// Measure deploys and rolls back with every strategy, repeatedly, until the
+// simulated users have sent the given number of requests.
+func Measure(ctx context.Context, t Target, requests int64, perSecond int, progress func(string)) (*Result, error) {
 	e := &environment{Target: t}
 	v1, err1 := t.Artifact("v1")
 	v2, err2 := t.Artifact("v2")
@@ -65,26 +66,26 @@ func Measure(ctx context.Context, t Target, requests int64, perSecond int, say f
 	if err != nil {
 		return nil, err
 	}
-	u, began := newUsers(url, "v1", "v2"), time.Now()
-	asking, stop := context.WithCancel(ctx)
-	asked := make(chan struct{})
+	u, start := newLoadGenerator(url, "v1", "v2"), time.Now()
+	loadCtx, stop := context.WithCancel(ctx)
+	loadDone := make(chan struct{})
 	go func() {
-		defer close(asked)
-		u.ask(asking, perSecond)
+		defer close(loadDone)
+		u.run(loadCtx, perSecond)
 	}()
 	r := &Result{}
 	for err == nil && u.sent.Load() < requests {
-		err = e.round(ctx, v1, v2, r)
-		say(fmt.Sprintf("B9 on %s: %d changes, %d requests, %d failed", t.Name, r.Changes, u.sent.Load(), u.failed.Load()))
+		err = e.cycleStrategies(ctx, v1, v2, r)
+		progress(fmt.Sprintf("B9 on %s: %d changes, %d requests, %d failed", t.Name, r.Changes, u.sent.Load(), u.failed.Load()))
 	}
 	stop()
-	<-asked
-	r.Requests, r.Failed, r.First, r.Took = u.sent.Load(), u.failed.Load(), u.first, time.Since(began)
+	<-loadDone
+	r.Requests, r.Failed, r.First, r.Took = u.sent.Load(), u.failed.Load(), u.firstErr, time.Since(start)
 	return r, err
 }
 
-// round goes forward and back once by every strategy.
-func (e *environment) round(ctx context.Context, v1, v2 string, r *Result) error {
+// cycleStrategies deploys and rolls back once with each strategy.
+func (e *environment) cycleStrategies(ctx context.Context, v1, v2 string, r *Result) error {
 	steps := []deploy.Request{
 		{Strategy: "rolling", Artifact: v2}, {Strategy: "rolling", Artifact: v1},
 		{Strategy: "blue-green", Artifact: v2}, {Strategy: "blue-green", Artifact: v1, Undo: v2},

@@ -24,7 +24,7 @@ const (
 	runTimeout      = 5 * time.Minute
 )
 
-// installation is an engine and a deploy worker in this process, with one environment.
+// installation is an in-process engine and deploy worker with one environment.
 type installation struct {
 	target        Target
 	admin, worker *bus.Conn
@@ -32,9 +32,10 @@ type installation struct {
 	stops         []func() error
 }
 
-// definitions has the environment, one workflow for each strategy, and one that
-// deploys the bad version. The versions to restore keep the default bake and drain.
-func definitions(t Target) []byte {
+// benchDefinitions returns the YAML for the environment, one workflow for each
+// strategy, and a workflow that deploys the bad version. The versions to restore
+// keep the default bake and drain times.
+func benchDefinitions(t Target) []byte {
 	target, _ := json.Marshal(map[string]any{t.Name: t.Settings}) // settings are JSON values
 	text := fmt.Appendf(nil, "apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: %s}\nspec: {target: %s}\n", environmentName, target)
 	workflow := func(name, strategy string, bake deploy.Span) {
@@ -74,7 +75,7 @@ func startInstallation(ctx context.Context, t Target, dir string) (*installation
 
 func (in *installation) start(ctx context.Context, dir string) error {
 	data, workflows, log := filepath.Join(dir, "data"), filepath.Join(dir, "definitions"), slog.New(slog.DiscardHandler)
-	if err := errors.Join(os.MkdirAll(workflows, 0o700), os.WriteFile(filepath.Join(workflows, "bench.yaml"), definitions(in.target), 0o600)); err != nil {
+	if err := errors.Join(os.MkdirAll(workflows, 0o700), os.WriteFile(filepath.Join(workflows, "bench.yaml"), benchDefinitions(in.target), 0o600)); err != nil {
 		return err
 	}
 	e, err := engine.New(engine.Options{Dir: data, Listen: "127.0.0.1:0", HTTP: "none", Workflows: []string{workflows}, Log: log})
@@ -83,7 +84,7 @@ func (in *installation) start(ctx context.Context, dir string) error {
 	}
 	select {
 	case <-e.Ready():
-	case <-in.background(ctx, e.Run):
+	case <-in.startComponent(ctx, e.Run):
 		return cmp.Or(ctx.Err(), errors.New("the engine did not start"))
 	}
 	if in.admin, err = in.connect(ctx, filepath.Join(data, engine.AdminFile), log); err != nil {
@@ -96,13 +97,14 @@ func (in *installation) start(ctx context.Context, dir string) error {
 	w, err := workers.New(workers.Options{Conn: workers.OnBus(in.worker), Kinds: map[string]workers.Handler{deploy.Kind: handler},
 		Dir: filepath.Join(dir, "work"), Name: "bench", Version: engine.Version(), Log: log})
 	if err == nil {
-		in.background(ctx, w.Run)
+		in.startComponent(ctx, w.Run)
 	}
 	return err
 }
 
-// background runs a component until stop. The channel is closed when it has ended.
-func (in *installation) background(ctx context.Context, run func(context.Context) error) <-chan struct{} {
+// startComponent calls run in a goroutine until the installation is stopped. The
+// returned channel is closed when run returns.
+func (in *installation) startComponent(ctx context.Context, run func(context.Context) error) <-chan struct{} {
 	ctx, cancel := context.WithCancel(ctx)
 	var err error
 	done := make(chan struct{})
@@ -132,7 +134,7 @@ func (in *installation) connect(ctx context.Context, file string, log *slog.Logg
 	return conn, err
 }
 
-// stop ends everything in the reverse order of its start.
+// stop stops all components in reverse start order.
 func (in *installation) stop() (err error) {
 	for i := len(in.stops) - 1; i >= 0; i-- {
 		err = errors.Join(err, in.stops[i]())

@@ -14,24 +14,25 @@ import (
 // RollbackStrategies are the strategies whose deployments MeasureRollbacks restores.
 var RollbackStrategies = []string{"recreate", "rolling", "blue-green", "canary"}
 
-// RollbackResult has the slowest of several rollbacks to a version that one strategy deployed.
+// RollbackResult holds the worst times of several rollbacks to a version deployed
+// with one strategy.
 type RollbackResult struct {
 	Strategy string
 	Switch   time.Duration // from the first passed health check until the version serves all traffic
-	Total    time.Duration // the same, from the rollback request
-	Floor    time.Duration // Switch of a bare reverse proxy
+	Total    time.Duration // from the rollback request until the version serves all traffic
+	Floor    time.Duration // baseline: the Switch time of a bare reverse proxy
 }
 
-// MeasureRollbacks rolls a target back under load, through an engine and a worker
-// that it starts with their data in dir.
-func MeasureRollbacks(ctx context.Context, t Target, dir string, rounds int, say func(string)) (results []RollbackResult, err error) {
+// MeasureRollbacks times rollbacks of a target under load. It starts an engine and a
+// worker that store their data in dir.
+func MeasureRollbacks(ctx context.Context, t Target, dir string, rounds int, progress func(string)) (results []RollbackResult, err error) {
 	in, err := startInstallation(ctx, t, dir)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, in.stop()) }()
-	good, err1 := in.artifact(ctx, goodVersion)
-	bad, err2 := in.artifact(ctx, badVersion)
+	good, err1 := in.prepareArtifact(ctx, goodVersion)
+	bad, err2 := in.prepareArtifact(ctx, badVersion)
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err
 	}
@@ -41,7 +42,7 @@ func MeasureRollbacks(ctx context.Context, t Target, dir string, rounds int, say
 		}
 		r := RollbackResult{Strategy: strategy}
 		for round := range rounds {
-			say(fmt.Sprintf("B10 on %s: rolling back to a %s deployment, round %d of %d", t.Name, strategy, round+1, rounds))
+			progress(fmt.Sprintf("B10 on %s: rolling back to a %s deployment, round %d of %d", t.Name, strategy, round+1, rounds))
 			if err := in.deploy(ctx, badWorkflow, bad); err != nil {
 				return nil, err
 			}
@@ -49,7 +50,7 @@ func MeasureRollbacks(ctx context.Context, t Target, dir string, rounds int, say
 			if err != nil {
 				return nil, fmt.Errorf("rolling back to a %s deployment on %s: %w", strategy, t.Name, err)
 			}
-			floor, err := measureFloor(ctx)
+			floor, err := measureBaseline(ctx)
 			if err != nil {
 				return nil, err
 			}
@@ -60,8 +61,9 @@ func MeasureRollbacks(ctx context.Context, t Target, dir string, rounds int, say
 	return results, nil
 }
 
-// artifact makes a version deployable: a file is uploaded to the artifact store.
-func (in *installation) artifact(ctx context.Context, version string) (string, error) {
+// prepareArtifact returns a deployable prepareArtifact for version, uploading it to the
+// prepareArtifact store unless it is an image.
+func (in *installation) prepareArtifact(ctx context.Context, version string) (string, error) {
 	artifact, err := in.target.Artifact(version)
 	if err != nil || strings.Contains(artifact, "@") {
 		return artifact, err

@@ -1,7 +1,7 @@
-// Package traffic measures how many requests fail while an application changes
-// its version: it deploys one by every strategy, forward and back, while users
-// ask for pages, upload, follow events and keep sockets open. It also measures how
-// fast a rollback moves the traffic.
+// Package traffic measures how many requests fail during deployments. It deploys and
+// rolls back an application with every strategy while simulated users request pages,
+// upload files, read event streams and hold WebSockets open. It also measures how
+// fast a rollback moves traffic.
 package traffic
 
 import (
@@ -20,17 +20,17 @@ import (
 )
 
 const (
-	slowTime   = 200 * time.Millisecond // of a slow answer
-	streamTime = time.Second            // of a stream of events, and of a socket
-	streamSize = 10                     // events of a stream, and messages on a socket
+	slowResponseTime = 200 * time.Millisecond
+	streamDuration   = time.Second // of an event stream or WebSocket
+	streamMessages   = 10          // per event stream or WebSocket
 )
 
-// headerHealthyFor says how long ago the instance passed its first health check. A
-// duration needs no common clock.
+// headerHealthyFor is the response header with the time since the instance passed
+// its first health check. Using a duration avoids comparing clocks.
 const headerHealthyFor = "Healthy-For"
 
-// handler is the application: version is its response.
-func handler(version string) http.Handler {
+// newAppHandler returns the test application, which responds with version.
+func newAppHandler(version string) http.Handler {
 	var healthy atomic.Pointer[time.Time]
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) { healthy.CompareAndSwap(nil, new(time.Now())) })
@@ -41,7 +41,7 @@ func handler(version string) http.Handler {
 		io.WriteString(w, version)
 	})
 	mux.HandleFunc("GET /slow", func(w http.ResponseWriter, _ *http.Request) {
-		time.Sleep(slowTime) // its work
+		time.Sleep(slowResponseTime) // simulated work
 		io.WriteString(w, version)
 	})
 	mux.HandleFunc("POST /upload", func(w http.ResponseWriter, r *http.Request) {
@@ -54,19 +54,20 @@ func handler(version string) http.Handler {
 	})
 	mux.HandleFunc("GET /events", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/event-stream")
-		for i := range streamSize {
+		for i := range streamMessages {
 			fmt.Fprintf(w, "data: %s %d\n\n", version, i)
 			http.NewResponseController(w).Flush()
-			time.Sleep(streamTime / streamSize)
+			time.Sleep(streamDuration / streamMessages)
 		}
 	})
 	mux.Handle("GET /socket", websocket.Handler(func(c *websocket.Conn) { io.Copy(c, c) }))
 	return mux
 }
 
-// Serve runs the application. It ends at SIGTERM, after its open requests.
+// Serve runs the test application. On SIGTERM, it finishes open requests and
+// returns.
 func Serve(version string) error {
-	server := &http.Server{Addr: os.Getenv("HOST") + ":" + os.Getenv("PORT"), Handler: handler(version)}
+	server := &http.Server{Addr: os.Getenv("HOST") + ":" + os.Getenv("PORT"), Handler: newAppHandler(version)}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	defer context.AfterFunc(ctx, func() { server.Shutdown(context.Background()) })()

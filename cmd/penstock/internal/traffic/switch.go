@@ -23,23 +23,23 @@ const (
 	switchInterval = 20 * time.Millisecond // between the requests of one client
 )
 
-// switchTimes say how long it took until the good version served all traffic.
+// switchTimes holds how long the good version took to serve all traffic.
 type switchTimes struct {
 	sinceHealthy time.Duration // from the first health check that any of its instances passed
 	total        time.Duration // from the start of the change
 }
 
-// switchLog collects what the clients saw.
+// switchLog records the responses that the clients received.
 type switchLog struct {
-	mu        sync.Mutex
-	healthy   time.Time
-	firstGood time.Time // when the first response of the good version arrived
-	lastOther time.Time // when the last request was sent that failed or reached the bad version
-	lastGood  time.Time // likewise, for the good version
+	mu           sync.Mutex
+	firstHealthy time.Time
+	firstGood    time.Time // when the first response of the good version arrived
+	lastOther    time.Time // send time of the last request that failed or reached the bad version
+	lastGood     time.Time // send time of the last request that reached the good version
 }
 
-// measureSwitch loads an address while change replaces the bad version. The clients
-// keep their connections and cookies, and half of them ask for the preview.
+// measureSwitch sends requests to address while change replaces the bad version. The
+// clients keep their connections and cookies, and half of them request the preview.
 func measureSwitch(ctx context.Context, address string, change func() error) (switchTimes, error) {
 	var seen switchLog
 	var started, clients sync.WaitGroup
@@ -62,26 +62,26 @@ func measureSwitch(ctx context.Context, address string, change func() error) (sw
 	began := time.Now()
 	err := change()
 	if err == nil {
-		time.Sleep(5 * switchInterval) // every client asks again
+		time.Sleep(5 * switchInterval) // let every client send more requests
 	}
 	done.Store(true)
 	clients.Wait()
 	switch {
 	case err != nil:
 		return switchTimes{}, err
-	case seen.healthy.IsZero() || seen.firstGood.Before(began) || !seen.lastGood.After(seen.lastOther):
+	case seen.firstHealthy.IsZero() || seen.firstGood.Before(began) || !seen.lastGood.After(seen.lastOther):
 		return switchTimes{}, errors.New("the traffic did not move from the bad version to the good one")
 	}
 	end := seen.firstGood
 	if seen.lastOther.After(end) {
 		end = seen.lastOther
 	}
-	return switchTimes{sinceHealthy: end.Sub(seen.healthy), total: end.Sub(began)}, nil
+	return switchTimes{sinceHealthy: end.Sub(seen.firstHealthy), total: end.Sub(began)}, nil
 }
 
 func (l *switchLog) request(ctx context.Context, client *http.Client, address string, preview bool) {
 	sent := time.Now()
-	version, healthyFor := get(ctx, client, address, preview)
+	version, healthyFor := fetchVersion(ctx, client, address, preview)
 	received := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -94,14 +94,15 @@ func (l *switchLog) request(ctx context.Context, client *http.Client, address st
 	if l.lastGood = sent; l.firstGood.IsZero() {
 		l.firstGood = received
 	}
-	// The delay of a response makes this estimate late, so the earliest is the best.
-	if at := received.Add(-healthyFor); healthyFor > 0 && (l.healthy.IsZero() || at.Before(l.healthy)) {
-		l.healthy = at
+	// Response latency makes this estimate too late, so keep the earliest one.
+	if at := received.Add(-healthyFor); healthyFor > 0 && (l.firstHealthy.IsZero() || at.Before(l.firstHealthy)) {
+		l.firstHealthy = at
 	}
 }
 
-// get returns the version that responded, or "", and how long that instance has been healthy.
-func get(ctx context.Context, client *http.Client, address string, preview bool) (version string, healthyFor time.Duration) {
+// fetchVersion returns the version that responded, or "", and how long that instance
+// has been healthy.
+func fetchVersion(ctx context.Context, client *http.Client, address string, preview bool) (version string, healthyFor time.Duration) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return "", 0
@@ -122,21 +123,21 @@ func get(ctx context.Context, client *http.Client, address string, preview bool)
 	return string(body), healthyFor
 }
 
-// The health policy of the targets local and docker.
+// These match the health check policy of the local and docker targets.
 const (
-	floorChecks        = 3
-	floorCheckInterval = 100 * time.Millisecond
+	baselineChecks        = 3
+	baselineCheckInterval = 100 * time.Millisecond
 )
 
-// measureFloor times a bare reverse proxy that changes its backend as soon as the
-// good version has passed the same health checks as on a target.
-func measureFloor(ctx context.Context) (switchTimes, error) {
+// measureBaseline times a bare reverse proxy that switches its backend as soon as
+// the good version passes the same health checks as on a real target.
+func measureBaseline(ctx context.Context) (switchTimes, error) {
 	var backend atomic.Pointer[url.URL]
 	transport := &http.Transport{MaxIdleConnsPerHost: switchClients}
 	defer transport.CloseIdleConnections()
 	proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(backend.Load()) }, Transport: transport, ErrorLog: log.New(io.Discard, "", 0)}
 	var addresses []*url.URL
-	for _, h := range []http.Handler{handler(badVersion), handler(goodVersion), proxy} {
+	for _, h := range []http.Handler{newAppHandler(badVersion), newAppHandler(goodVersion), proxy} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			return switchTimes{}, err
@@ -149,11 +150,11 @@ func measureFloor(ctx context.Context) (switchTimes, error) {
 	bad, good, front := addresses[0], addresses[1], addresses[2]
 	backend.Store(bad)
 	return measureSwitch(ctx, front.String(), func() error {
-		for i := range floorChecks {
+		for i := range baselineChecks {
 			if i > 0 {
-				time.Sleep(floorCheckInterval)
+				time.Sleep(baselineCheckInterval)
 			}
-			get(ctx, &http.Client{Transport: transport}, good.String()+"/healthz", false)
+			fetchVersion(ctx, &http.Client{Transport: transport}, good.String()+"/healthz", false)
 		}
 		backend.Store(good)
 		return ctx.Err()

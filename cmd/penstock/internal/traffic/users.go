@@ -16,69 +16,72 @@ import (
 	"golang.org/x/net/websocket"
 )
 
-// users ask at an even rate, however long the answers take.
-type users struct {
-	url      string
-	versions []string // that may answer
-	kept     *http.Client
-	fresh    *http.Client
+// loadGenerator simulates loadGenerator who send requests at a constant rate, regardless of
+// response time.
+type loadGenerator struct {
+	url             string
+	versions        []string // versions that are valid responses
+	keepAliveClient *http.Client
+	newConnClient   *http.Client
 
-	all          sync.WaitGroup
+	inFlight     sync.WaitGroup
 	sent, failed atomic.Int64
 	mu           sync.Mutex
-	first        error // that went wrong
+	firstErr     error
 }
 
-func newUsers(url string, versions ...string) *users {
-	return &users{url: url, versions: versions,
-		kept:  &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 100}},
-		fresh: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
+func newLoadGenerator(url string, versions ...string) *loadGenerator {
+	return &loadGenerator{url: url, versions: versions,
+		keepAliveClient: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 100}},
+		newConnClient:   &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
 }
 
-// ask sends requests until ctx ends, and waits for the last answers.
-func (u *users) ask(ctx context.Context, perSecond int) {
+// run sends requests until ctx is canceled, then waits for the outstanding
+// responses.
+func (u *loadGenerator) run(ctx context.Context, perSecond int) {
 	began := time.Now()
 	for n := 0; ctx.Err() == nil; n++ {
 		if ahead := time.Duration(n)*time.Second/time.Duration(perSecond) - time.Since(began); ahead > 0 {
-			time.Sleep(ahead) // the pace of the load
+			time.Sleep(ahead) // keep the request rate constant
 		}
-		u.all.Go(func() {
-			if err := u.one(n); err != nil {
+		u.inFlight.Go(func() {
+			if err := u.sendRequest(n); err != nil {
 				u.failed.Add(1)
 				u.mu.Lock()
-				if u.first == nil {
-					u.first = err
+				if u.firstErr == nil {
+					u.firstErr = err
 				}
 				u.mu.Unlock()
 			}
 			u.sent.Add(1)
 		})
 	}
-	u.all.Wait()
-	u.kept.CloseIdleConnections()
+	u.inFlight.Wait()
+	u.keepAliveClient.CloseIdleConnections()
 }
 
-// one sends the n-th request. Of 50 two are uploads, one is slow, one follows
-// events, one keeps a socket open, and a third of the others make a connection of their own.
-func (u *users) one(n int) error {
-	client := u.kept
+// sendRequest sends the nth request. Of every 50, two are uploads, sendRequest is slow, sendRequest
+// reads an event stream and sendRequest holds a WebSocket open. A third of the HTTP requests
+// use a new connection.
+func (u *loadGenerator) sendRequest(n int) error {
+	client := u.keepAliveClient
 	if n%3 == 0 {
-		client = u.fresh
+		client = u.newConnClient
 	}
 	switch n % 50 {
 	case 7, 32:
-		return u.answered(client.Post(u.url+"/upload", "application/octet-stream", strings.NewReader(strings.Repeat("order ", 20_000))))
+		return u.checkResponse(client.Post(u.url+"/upload", "application/octet-stream", strings.NewReader(strings.Repeat("order ", 20_000))))
 	case 13:
-		return u.answered(client.Get(u.url + "/slow"))
+		return u.checkResponse(client.Get(u.url + "/slow"))
 	case 19:
-		return u.events(client)
+		return u.readEventStream(client)
 	case 41:
-		return u.socket()
+		return u.echoOverWebSocket()
 	}
-	return u.answered(client.Get(u.url))
+	return u.checkResponse(client.Get(u.url))
 }
 
-func (u *users) answered(resp *http.Response, err error) error {
+func (u *loadGenerator) checkResponse(resp *http.Response, err error) error {
 	if err != nil {
 		return err
 	}
@@ -90,7 +93,7 @@ func (u *users) answered(resp *http.Response, err error) error {
 	return err
 }
 
-func (u *users) events(client *http.Client) error {
+func (u *loadGenerator) readEventStream(client *http.Client) error {
 	resp, err := client.Get(u.url + "/events")
 	if err != nil {
 		return err
@@ -103,19 +106,19 @@ func (u *users) events(client *http.Client) error {
 			n++
 		}
 	}
-	if lines.Err() == nil && n != streamSize {
-		return fmt.Errorf("a stream ended after %d of %d events", n, streamSize)
+	if lines.Err() == nil && n != streamMessages {
+		return fmt.Errorf("a stream ended after %d of %d events", n, streamMessages)
 	}
 	return lines.Err()
 }
 
-func (u *users) socket() error {
+func (u *loadGenerator) echoOverWebSocket() error {
 	c, err := websocket.Dial("ws"+strings.TrimPrefix(u.url, "http")+"/socket", "", u.url)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	for i := range streamSize {
+	for i := range streamMessages {
 		back := ""
 		err := errors.Join(websocket.Message.Send(c, fmt.Sprint(i)), websocket.Message.Receive(c, &back))
 		if err == nil && back != fmt.Sprint(i) {
@@ -124,7 +127,7 @@ func (u *users) socket() error {
 		if err != nil {
 			return fmt.Errorf("message %d of a socket: %w", i, err)
 		}
-		time.Sleep(streamTime / streamSize)
+		time.Sleep(streamDuration / streamMessages)
 	}
 	return nil
 }

@@ -21,18 +21,18 @@ import (
 
 type object = map[string]any
 
-// schema derives the schema from the structs of package workflows, so that it
-// cannot know other keys than the parser.
-func schema(m meanings) []byte {
-	g := generator{meanings: m, defs: object{}}
-	var choose []any
+// generateSchema derives the JSON Schema from the structs of package workflows, so
+// that it always has the same keys as the parser.
+func generateSchema(m docComments) []byte {
+	g := generator{docs: m, defs: object{}}
+	var conditions []any
 	for _, kind := range workflows.Kinds() {
-		s := g.structure(reflect.TypeOf(workflows.New(kind)).Elem())
+		s := g.structSchema(reflect.TypeOf(workflows.New(kind)).Elem())
 		properties := s["properties"].(object)
 		properties["apiVersion"] = object{"const": workflows.APIVersion}
 		properties["kind"] = object{"const": kind}
 		g.defs[kind] = s
-		choose = append(choose, object{
+		conditions = append(conditions, object{
 			"if":   object{"properties": object{"kind": object{"const": kind}}, "required": []string{"kind"}},
 			"then": object{"$ref": "#/definitions/" + kind},
 		})
@@ -41,21 +41,21 @@ func schema(m meanings) []byte {
 	enc := json.NewEncoder(&out)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
-	_ = enc.Encode(object{ // maps, texts and numbers always encode
+	_ = enc.Encode(object{ // maps, strings and numbers always encode
 		"$schema": "http://json-schema.org/draft-07/schema#", "title": "Penstock definitions " + workflows.APIVersion,
 		"type": "object", "required": []string{"apiVersion", "kind", "metadata"},
 		"properties": object{"apiVersion": object{"const": workflows.APIVersion, "description": "The version of the language."},
 			"kind": object{"enum": workflows.Kinds(), "description": "What the document defines."}},
-		"allOf":       choose,
+		"allOf":       conditions,
 		"definitions": g.defs,
 	})
 	return out.Bytes()
 }
 
 type generator struct {
-	meanings meanings
-	defs     object
-	part     bool // of what is merged with something else: nothing is required, and null removes a key
+	docs    docComments
+	defs    object
+	partial bool // generating an overlay: nothing is required, and null removes a key
 }
 
 var (
@@ -64,8 +64,8 @@ var (
 	dataType = reflect.TypeFor[workflows.Data]()
 )
 
-// of gives the schema of a type. Structs become definitions of their own.
-func (g *generator) of(t reflect.Type) object {
+// typeSchema returns the schema for t. Each struct becomes a separate definition.
+func (g *generator) typeSchema(t reflect.Type) object {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
@@ -77,7 +77,7 @@ func (g *generator) of(t reflect.Type) object {
 	case reflect.TypeFor[workflows.Duration]():
 		return object{"type": []string{"string", "number"}, "pattern": `^(0|([0-9]+d)?([0-9]*\.?[0-9]+(ns|us|µs|ms|s|m|h))*)$`}
 	case reflect.TypeFor[[]*workflows.TaskAnswer](), reflect.TypeFor[[]*workflows.Quiet]():
-		one := g.of(t.Elem())
+		one := g.typeSchema(t.Elem())
 		return object{"anyOf": []any{one, object{"type": "array", "items": one}}}
 	}
 	if reflect.PointerTo(t).Implements(textType) {
@@ -86,18 +86,18 @@ func (g *generator) of(t reflect.Type) object {
 	switch t.Kind() {
 	case reflect.Struct:
 		name := t.Name()
-		if g.part {
+		if g.partial {
 			name += "Part"
 		}
 		if _, known := g.defs[name]; !known {
-			g.defs[name] = true // a struct that holds itself ends here
-			g.defs[name] = g.structure(t)
+			g.defs[name] = true // placeholder that stops recursion
+			g.defs[name] = g.structSchema(t)
 		}
 		return object{"$ref": "#/definitions/" + name}
 	case reflect.Map:
-		return object{"type": []string{"object", "null"}, "additionalProperties": g.orNull(g.of(t.Elem()))}
+		return object{"type": []string{"object", "null"}, "additionalProperties": g.orNull(g.typeSchema(t.Elem()))}
 	case reflect.Slice:
-		return object{"type": "array", "items": g.of(t.Elem())}
+		return object{"type": "array", "items": g.typeSchema(t.Elem())}
 	case reflect.Bool:
 		return object{"type": "boolean"}
 	case reflect.Int, reflect.Int64:
@@ -108,23 +108,23 @@ func (g *generator) of(t reflect.Type) object {
 	return object{"type": "string"}
 }
 
-func (g *generator) structure(t reflect.Type) object {
+func (g *generator) structSchema(t reflect.Type) object {
 	properties := object{}
 	var required []string
-	g.fields(t, properties, &required)
+	g.addFields(t, properties, &required)
 	s := object{"type": "object", "properties": properties, "additionalProperties": false}
-	if text := g.meanings[t.Name()]; text != "" {
+	if text := g.docs[t.Name()]; text != "" {
 		s["description"] = text
 	}
-	if len(required) > 0 && !g.part {
+	if len(required) > 0 && !g.partial {
 		s["required"] = required
 	}
 	return s
 }
 
-// orNull takes null as well, in a part.
+// orNull makes s also accept null when generating an overlay.
 func (g *generator) orNull(s object) object {
-	if !g.part {
+	if !g.partial {
 		return s
 	}
 	if of, ok := s["type"].(string); ok && s["enum"] == nil {
@@ -134,34 +134,35 @@ func (g *generator) orNull(s object) object {
 	return object{"anyOf": []any{s, object{"type": "null"}}}
 }
 
-// spec gives the schema of the body of a workflow, or of what it is merged with.
-func (g *generator) spec(of reflect.Type) object {
-	whole := g.of(reflect.TypeFor[workflows.WorkflowSpec]())
-	g.part = true
-	defer func() { g.part = false }()
-	part := g.of(reflect.TypeFor[workflows.WorkflowSpec]())
-	if of == reflect.TypeFor[workflows.WorkflowTemplate]() {
+// workflowSpecSchema returns the schema for the workflowSpecSchema of owner: an overlay for a
+// template or a workflow that extends one, and a full workflowSpecSchema otherwise.
+func (g *generator) workflowSpecSchema(owner reflect.Type) object {
+	whole := g.typeSchema(reflect.TypeFor[workflows.WorkflowSpec]())
+	g.partial = true
+	defer func() { g.partial = false }()
+	part := g.typeSchema(reflect.TypeFor[workflows.WorkflowSpec]())
+	if owner == reflect.TypeFor[workflows.WorkflowTemplate]() {
 		return part
 	}
 	return object{"if": object{"required": []string{"extends"}}, "then": part, "else": whole}
 }
 
-func (g *generator) fields(t reflect.Type, properties object, required *[]string) {
+func (g *generator) addFields(t reflect.Type, properties object, required *[]string) {
 	for f := range t.Fields() {
 		name, option, _ := strings.Cut(f.Tag.Get("yaml"), ",")
 		switch {
 		case option == "inline":
-			g.fields(f.Type, properties, required)
+			g.addFields(f.Type, properties, required)
 			continue
 		case name == "" || name == "-":
 			continue
 		}
-		s := g.of(f.Type)
+		s := g.typeSchema(f.Type)
 		if f.Type == reflect.TypeFor[workflows.WorkflowSpec]() {
-			s = g.spec(t)
+			s = g.workflowSpecSchema(t)
 		}
-		text := g.meanings[t.Name()+"."+f.Name]
-		if option == "whole" { // beside the short form, which stands before it
+		text := g.docs[t.Name()+"."+f.Name]
+		if option == "whole" { // the long form of a key whose short form is the preceding field
 			short := properties[name].(object)
 			properties[name] = object{"description": short["description"],
 				"anyOf": []any{object{"type": short["type"]}, object{"type": "array", "items": object{"type": "string"}, "minItems": 1}, s}}
@@ -170,7 +171,7 @@ func (g *generator) fields(t reflect.Type, properties object, required *[]string
 		at, of := s, f.Type
 		for rule := range strings.SplitSeq(f.Tag.Get("validate"), ",") {
 			key, value, _ := strings.Cut(rule, "=")
-			if key == "dive" { // what follows is about the elements
+			if key == "dive" { // the remaining rules apply to the elements
 				if at, _ = cmp.Or(at["items"], at["additionalProperties"]).(object); at == nil {
 					break
 				}
@@ -180,15 +181,16 @@ func (g *generator) fields(t reflect.Type, properties object, required *[]string
 			if key == "required" && of == f.Type {
 				*required = append(*required, name)
 			}
-			limit(at, key, value, of.Kind())
+			applyValidateRule(at, key, value, of.Kind())
 		}
-		narrow(s, f, text)
-		properties[name] = described(g.orNull(s), g.hover(f.Type, text))
+		addFieldConstraints(s, f, text)
+		properties[name] = withDescription(g.orNull(s), g.hoverText(f.Type, text))
 	}
 }
 
-// narrow adds what only the comment and the name of a field say.
-func narrow(s object, f reflect.StructField, text string) {
+// addFieldConstraints adds the constraints that only a field's name or comment
+// implies.
+func addFieldConstraints(s object, f reflect.StructField, text string) {
 	const types = `(string|int|double|bool|duration|timestamp|any|(list|map)\(.+\))`
 	switch {
 	case f.Name == "Waves":
@@ -200,9 +202,9 @@ func narrow(s object, f reflect.StructField, text string) {
 	}
 }
 
-// hover is the text that an editor shows for a key: what it means, and whether
-// something in it is evaluated.
-func (g *generator) hover(t reflect.Type, text string) string {
+// hoverText returns the description that an editor shows for a key, including
+// whether it contains CEL.
+func (g *generator) hoverText(t reflect.Type, text string) string {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Map || t.Kind() == reflect.Slice {
 		t = t.Elem()
 	}
@@ -212,14 +214,14 @@ func (g *generator) hover(t reflect.Type, text string) string {
 	case t == dataType:
 		return strings.TrimSpace(text + " (${{ … }} in it holds CEL)")
 	case text == "" && t.Kind() == reflect.Struct:
-		return g.meanings[t.Name()]
+		return g.docs[t.Name()]
 	}
 	return text
 }
 
-// described adds a description to a schema. What stands beside a $ref does not
-// count in draft 7, so that goes below allOf.
-func described(s object, text string) object {
+// withDescription adds a description to a schema. Draft 7 ignores siblings of $ref,
+// so a reference is wrapped in allOf.
+func withDescription(s object, text string) object {
 	if text == "" {
 		return s
 	}
@@ -230,8 +232,8 @@ func described(s object, text string) object {
 	return s
 }
 
-// limit adds what a validate rule asks for to a schema.
-func limit(s object, key, value string, kind reflect.Kind) {
+// applyValidateRule adds the constraint of one validate tag rule to a schema.
+func applyValidateRule(s object, key, value string, kind reflect.Kind) {
 	if s["$ref"] != nil {
 		return
 	}
@@ -250,17 +252,17 @@ func limit(s object, key, value string, kind reflect.Kind) {
 	}
 }
 
-// meanings are the comments of structs, by "Type", and of their fields, by
-// "Type.Field".
-type meanings map[string]string
+// docComments maps "Type" and "Type.Field" to the comments of structs and their
+// fields.
+type docComments map[string]string
 
-// readMeanings reads the comments of a package.
-func readMeanings(dir string) (meanings, error) {
+// readDocComments reads the struct and field comments of the package in dir.
+func readDocComments(dir string) (docComments, error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
 		return nil, err
 	}
-	out := meanings{}
+	out := docComments{}
 	for _, name := range files {
 		if strings.HasSuffix(name, "_test.go") {
 			continue
@@ -271,31 +273,31 @@ func readMeanings(dir string) (meanings, error) {
 		}
 		for _, decl := range file.Decls {
 			if g, ok := decl.(*ast.GenDecl); ok && g.Tok == token.TYPE {
-				out.types(g)
+				out.addTypes(g)
 			}
 		}
 	}
 	return out, nil
 }
 
-func (m meanings) types(g *ast.GenDecl) {
+func (m docComments) addTypes(g *ast.GenDecl) {
 	for _, spec := range g.Specs {
 		t := spec.(*ast.TypeSpec)
 		s, ok := t.Type.(*ast.StructType)
 		if !ok {
 			continue
 		}
-		m[t.Name.Name] = sentence(g.Doc)
+		m[t.Name.Name] = flattenComment(g.Doc)
 		for _, f := range s.Fields.List {
 			for _, name := range f.Names {
-				m[t.Name.Name+"."+name.Name] = strings.TrimSpace(sentence(f.Doc) + " " + sentence(f.Comment))
+				m[t.Name.Name+"."+name.Name] = strings.TrimSpace(flattenComment(f.Doc) + " " + flattenComment(f.Comment))
 			}
 		}
 	}
 }
 
-// sentence gives a comment as one line.
-func sentence(c *ast.CommentGroup) string {
+// flattenComment returns a comment as a single line.
+func flattenComment(c *ast.CommentGroup) string {
 	if c == nil {
 		return ""
 	}
@@ -303,9 +305,9 @@ func sentence(c *ast.CommentGroup) string {
 }
 
 func main() {
-	meanings, err := readMeanings("../../../../workflows")
+	docs, err := readDocComments("../../../../workflows")
 	if err == nil {
-		err = os.WriteFile("penstock.schema.json", schema(meanings), 0o644)
+		err = os.WriteFile("penstock.schema.json", generateSchema(docs), 0o644)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

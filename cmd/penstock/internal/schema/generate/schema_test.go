@@ -11,35 +11,35 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-const root = "../../../../.."
+const repoRoot = "../../../../.."
 
-func generated(t *testing.T) []byte {
+func mustGenerateSchema(t *testing.T) []byte {
 	t.Helper()
-	m, err := readMeanings(filepath.Join(root, "workflows"))
+	m, err := readDocComments(filepath.Join(repoRoot, "workflows"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return schema(m)
+	return generateSchema(m)
 }
 
-func TestTheCommittedSchemaIsFresh(t *testing.T) {
+func TestSchema_IsUpToDate(t *testing.T) {
 	committed, err := os.ReadFile("../penstock.schema.json")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !bytes.Equal(committed, generated(t)) {
+	if !bytes.Equal(committed, mustGenerateSchema(t)) {
 		t.Error("run go generate ./cmd/penstock/internal/schema")
 	}
 }
 
-func TestEveryKeySaysWhatItMeansAndWhetherItIsEvaluated(t *testing.T) {
-	m, err := readMeanings(filepath.Join(root, "workflows"))
+func TestSchema_EveryKeyHasDescription(t *testing.T) {
+	m, err := readDocComments(filepath.Join(repoRoot, "workflows"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := generator{meanings: m, defs: object{}}
+	g := generator{docs: m, defs: object{}}
 	for _, kind := range workflows.Kinds() {
-		g.of(reflect.TypeOf(workflows.New(kind)))
+		g.typeSchema(reflect.TypeOf(workflows.New(kind)))
 	}
 	if len(g.defs) < 40 {
 		t.Errorf("only %d definitions", len(g.defs))
@@ -63,10 +63,10 @@ func TestEveryKeySaysWhatItMeansAndWhetherItIsEvaluated(t *testing.T) {
 	}
 }
 
-// What editors know is draft 7: they take newer words for mistakes, or not at all.
-func TestTheSchemaKeepsToTheWordsOfDraft7(t *testing.T) {
+// Editors support draft 7, and ignore or reject newer keywords.
+func TestSchema_UsesOnlyDraft7Keywords(t *testing.T) {
 	for _, word := range []string{"$defs", "unevaluatedProperties", "prefixItems", "dependentRequired", "dependentSchemas", "$anchor", "$dynamicRef", "minContains", "deprecated"} {
-		if bytes.Contains(generated(t), []byte(`"`+word+`":`)) {
+		if bytes.Contains(mustGenerateSchema(t), []byte(`"`+word+`":`)) {
 			t.Errorf("the schema has %s", word)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-func TestTheServerOfThisFolderIsFoundThenOneThatAnswers(t *testing.T) {
-	shop, other := newFake(t), newFake(t) // the state directory is that of the second
+func TestFindLocalServer_PrefersProjectThenReachable(t *testing.T) {
+	shop, other := newFakeEngine(t), newFakeEngine(t) // both use the second one's state directory
 	project := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(project, "src", "penstock"), 0o700); err != nil {
 		t.Fatal(err)
@@ -34,35 +34,35 @@ func TestTheServerOfThisFolderIsFoundThenOneThatAnswers(t *testing.T) {
 	shops := remember("shop", shop.url, filepath.Join(project, "penstock"))
 	others := remember("other one", other.url)
 	remember("killed", "nats://127.0.0.1:1")
-	shop.gives(events.VerbList, events.RunList{Runs: []events.RunView{waitingRun()}})
-	other.gives(events.VerbList, events.RunList{})
+	shop.stubResults(events.VerbList, events.RunList{Runs: []events.RunView{waitingRun()}})
+	other.stubResults(events.VerbList, events.RunList{})
 
 	t.Chdir(filepath.Join(project, "src"))
-	if got := penstock(t, "runs"); got.code != 0 || !strings.Contains(got.out, runID) || !strings.Contains(got.stderr, "server: "+filepath.Dir(shops)+" (2 run here") {
+	if got := runCLI(t, "runs"); got.code != 0 || !strings.Contains(got.out, runID) || !strings.Contains(got.stderr, "server: "+filepath.Dir(shops)+" (2 run here") {
 		t.Errorf("in the project: exit %d\n%s%s", got.code, got.out, got.stderr)
 	}
 	t.Chdir(t.TempDir())
-	if got := penstock(t, "runs"); got.code != 0 || strings.Contains(got.out, runID) || !strings.Contains(got.stderr, "server: "+filepath.Dir(others)) {
+	if got := runCLI(t, "runs"); got.code != 0 || strings.Contains(got.out, runID) || !strings.Contains(got.stderr, "server: "+filepath.Dir(others)) {
 		t.Errorf("elsewhere: exit %d\n%s%s", got.code, got.out, got.stderr)
 	}
-	if err := serverEnded(others); err != nil {
+	if err := markServerStopped(others); err != nil {
 		t.Fatal(err)
 	}
-	if got := penstock(t, "runs"); got.code != 0 || !strings.Contains(got.out, runID) || got.stderr != "" {
+	if got := runCLI(t, "runs"); got.code != 0 || !strings.Contains(got.out, runID) || got.stderr != "" {
 		t.Errorf("the other one has ended: exit %d\n%s%s", got.code, got.out, got.stderr)
 	}
 }
 
-func TestAServerThatHasEndedIsStartedAgainAsItWas(t *testing.T) {
-	f := newFake(t)
+func TestStoppedServer_HintHasStartCommand(t *testing.T) {
+	f := newFakeEngine(t)
 	f.url = "nats://127.0.0.1:1"
-	f.as(bus.KindUser, "marta")
+	f.useCredential(bus.KindUser, "marta")
 	t.Setenv("PENSTOCK_CREDENTIAL", "")
 	t.Chdir(t.TempDir())
 	if err := rememberServer(filepath.Join(f.dir, "marta.json"), "/srv/my shop/penstock"); err != nil {
 		t.Fatal(err)
 	}
-	got := penstock(t, "runs")
+	got := runCLI(t, "runs")
 	if want := "hint: start it again: penstock server --data " + f.dir + " --workflows '/srv/my shop/penstock'\n"; got.code != exitFailed || !strings.Contains(got.stderr, want) {
 		t.Errorf("exit %d\n%s\nwant %s", got.code, got.stderr, want)
 	}

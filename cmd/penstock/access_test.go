@@ -8,25 +8,24 @@ import (
 	"testing"
 )
 
-// situation is a setup that people have, and what it lets whom do: a question,
-// and the things for which the answer is yes, and no.
-type situation struct {
-	roles   string
-	answers []answers
+// accessSetup is a typical Roles configuration with the access that it should grant.
+type accessSetup struct {
+	roles  string
+	checks []accessCheck
 }
 
-type answers struct{ who, action, yes, no string }
+type accessCheck struct{ who, action, allowed, denied string }
 
-// shops are workflows and environments of a company: shop-preview enters staging
-// alone, shop-release goes on to production.
-var shops = site("shop-staging") + site("shop-production") + site("payroll-production") +
-	flow("shop-preview", "shop-staging") + flow("shop-release", "shop-staging", "shop-production") + flow("payroll", "payroll-production") + flow("tidy")
+// companyDefinitions has a company's workflows and environments. shop-preview enters
+// only staging, and shop-release continues to production.
+var companyDefinitions = environmentYAML("shop-staging") + environmentYAML("shop-production") + environmentYAML("payroll-production") +
+	workflowYAML("shop-preview", "shop-staging") + workflowYAML("shop-release", "shop-staging", "shop-production") + workflowYAML("payroll", "payroll-production") + workflowYAML("tidy")
 
-func site(name string) string {
+func environmentYAML(name string) string {
 	return fmt.Sprintf("---\n{apiVersion: penstock/v1, kind: Environment, metadata: {name: %s}}\n", name)
 }
 
-func flow(name string, enters ...string) string {
+func workflowYAML(name string, enters ...string) string {
 	states, at := "", "go"
 	for i, name := range enters {
 		next := fmt.Sprintf("then%d", i)
@@ -40,7 +39,7 @@ func flow(name string, enters ...string) string {
 const everyWorkflow = "shop-preview shop-release payroll tidy"
 const everyEnvironment = "shop-staging shop-production payroll-production"
 
-var situations = map[string]situation{
+var accessSetups = map[string]accessSetup{
 	"one person": {`
 apiVersion: penstock/v1
 kind: Roles
@@ -49,7 +48,7 @@ spec:
   users: {me: {identities: ['git:me@acme.example', 'penstock:admin']}}
   roles: {maintainer: {users: [me]}}
   permissions: [{roles: [maintainer], allow: ['*']}]
-`, []answers{
+`, []accessCheck{
 		{"me", "run.start", everyWorkflow, ""},
 		{"me", "run.approve", everyWorkflow, ""},
 		{"me", "definitions.apply", "Workflow/any Environment/any Roles/any", ""},
@@ -65,7 +64,7 @@ spec:
     - {roles: [lead], allow: ['*']}
     - {roles: [team], allow: [run.start, run.approve, run.cancel, run.retry, environment.hold]}
     - {sources: ['git+https://git.acme.example/*'], definitions: ['Workflow/*', 'Scenario/*', 'Environment/*', 'Channel/*']}
-`, []answers{
+`, []accessCheck{
 		{"ana", "run.start", everyWorkflow, ""}, {"ana", "run.approve", everyWorkflow, ""}, {"ana", "environment.hold", everyEnvironment, ""},
 		{"ana", "environment.free", everyEnvironment, ""},
 		{"ana", "definitions.apply", "Workflow/any Roles/any", ""},
@@ -99,7 +98,7 @@ metadata: {name: contractors}
 spec:
   roles: {contractor: {users: [kim]}}
   permissions: [{roles: [contractor], allow: [run.start, run.read, environment.hold], environments: [shop-staging]}]
-`, []answers{
+`, []accessCheck{
 		{"li", "run.start", everyWorkflow, ""}, {"li", "run.read", everyWorkflow, ""}, {"li", "run.approve", everyWorkflow, ""},
 		{"li", "environment.hold", everyEnvironment, ""}, {"li", "definitions.apply", "Workflow/any Environment/any Roles/any", ""},
 		{"marta", "run.start", "", everyWorkflow},
@@ -118,17 +117,17 @@ spec:
 	}},
 }
 
-func TestSituationsThatPeopleHave(t *testing.T) {
-	for name, s := range situations {
+func TestAccess_TypicalSetups(t *testing.T) {
+	for name, s := range accessSetups {
 		t.Run(name, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "all.yaml")
-			if err := os.WriteFile(file, []byte(s.roles+shops), 0o600); err != nil {
+			if err := os.WriteFile(file, []byte(s.roles+companyDefinitions), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			for _, a := range s.answers {
-				for code, things := range map[int]string{exitOK: a.yes, exitDenied: a.no} {
+			for _, a := range s.checks {
+				for code, things := range map[int]string{exitOK: a.allowed, exitDenied: a.denied} {
 					for _, thing := range strings.Fields(things) {
-						if got := penstock(t, "access", a.who, a.action, thing, "-f", file); got.code != code {
+						if got := runCLI(t, "access", a.who, a.action, thing, "-f", file); got.code != code {
 							t.Errorf("%s %s %s: exit %d, want %d: %s%s", a.who, a.action, thing, got.code, code, got.out, got.stderr)
 						}
 					}

@@ -9,8 +9,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestCheckWarnsOfWhatNoWorkerWouldDo(t *testing.T) {
-	f := newFake(t)
+func TestCheck_WarnsAboutMissingWorkers(t *testing.T) {
+	f := newFakeEngine(t)
 	file := filepath.Join(f.dir, "w.yaml")
 	text := `apiVersion: penstock/v1
 kind: Environment
@@ -32,14 +32,14 @@ spec:
 		t.Fatal(err)
 	}
 	worker := events.WorkerInfo{Pool: "default", Hello: events.Hello{Kinds: []string{"command", "deploy"}, TargetKinds: []string{"local"}}}
-	f.gives(events.VerbServer, events.ServerInfo{Workers: []events.WorkerInfo{worker}})
-	got := penstock(t, "check", file, "--workers")
+	f.stubResults(events.VerbServer, events.ServerInfo{Workers: []events.WorkerInfo{worker}})
+	got := runCLI(t, "check", file, "--workers")
 	for _, want := range []string{"look: no live worker does tasks of kind command in pool lab", "ship: no live worker deploys to a target kubernetes in pool default"} {
 		if got.code != 0 || !strings.Contains(got.out, want) {
 			t.Errorf("exit %d, want %q in\n%s%s", got.code, want, got.out, got.stderr)
 		}
 	}
-	if got := penstock(t, "check", file); strings.Contains(got.out, "no live worker") {
+	if got := runCLI(t, "check", file); strings.Contains(got.out, "no live worker") {
 		t.Errorf("without --workers:\n%s", got.out)
 	}
 }

@@ -1,0 +1,129 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/bus"
+)
+
+// testCaller is a principal that sends requests to an installation with or without
+// an owner.
+type testCaller struct {
+	name           string
+	index          int    // among all callers
+	kind           string // credential kind; empty if the credential was revoked
+	admin          bool
+	permissions    []permission
+	hasOwner       bool
+	credentialFile string
+	conn           *bus.Conn // nil if the bus rejects the credential
+	cred           *bus.Credential
+	server         *rolesServer
+	t              *testing.T
+	runs           map[string]*events.RunView // by workflow
+	requestCount   int
+}
+
+// isPerson reports whether the caller is a user or administrator, rather than a
+// program or a revoked user.
+func (p *testCaller) isPerson() bool { return p.kind == bus.KindUser || p.kind == bus.KindAdmin }
+
+// runInState returns a run of workflow that is waiting for approval, or has ended if
+// state is "ended". Each caller has its own runs, except those with an emergency
+// override.
+func (p *testCaller) runInState(workflow, state string) *events.RunView {
+	if v := p.server.glass[state]; v != nil {
+		return v
+	}
+	v := p.runs[workflow]
+	if v == nil {
+		v = new(events.RunView)
+		p.server.adminRequest(p.t, events.VerbStart, events.StartRun{ID: newCommandID(), Workflow: workflow}, v)
+		p.runs[workflow] = v
+	}
+	if state == "ended" { // the caller may already have canceled it
+		_, _ = p.server.admin.Request(p.t.Context(), events.VerbCancel, events.CancelRun{ID: v.ID, Run: v.ID}, nil)
+	}
+	return v
+}
+
+// expandPlaceholders replaces the uppercase placeholders in text with values for the
+// resource.
+func (p *testCaller) expandPlaceholders(text string, r apiRequest, about resource) string {
+	p.requestCount++
+	words := []string{"ID", fmt.Sprintf("%s-%d", p.name, p.requestCount), "WORKFLOW", about.workflow, "ENVIRONMENT", about.environment, "DIGEST", p.server.digest[about.workflow],
+		"MARK", "text of " + about.workflow, "CHANGED", p.server.changed[about.workflow], "BUILT", p.server.built.UTC().Format(time.RFC3339Nano)}
+	if r.runState != "" {
+		run := p.runInState(about.workflow, r.runState)
+		words = append(words, "RUN", run.ID)
+		if len(run.Waiting) > 0 {
+			words = append(words, "CONTENT", run.Waiting[0].Content)
+		}
+	}
+	return strings.NewReplacer(words...).Replace(text)
+}
+
+// allowedOnBus sends a request on the bus and reports whether it was allowed.
+func (p *testCaller) allowedOnBus(verb, ask, shows string) bool {
+	ctx, cancel := context.WithTimeout(p.t.Context(), 30*time.Second)
+	defer cancel()
+	a, err := p.conn.Request(ctx, verb, json.RawMessage(ask), nil)
+	if refusal, ok := err.(*bus.Refusal); ok {
+		return refusal.Code != events.CodeDenied
+	}
+	if err != nil {
+		p.t.Errorf("%s: %v", ask, err)
+	}
+	return bytes.Contains(a.Result, []byte(shows)) && !bytes.Contains(a.Result, []byte("may not bring"))
+}
+
+// allowedOverHTTP sends a request over HTTP and reports whether it was allowed.
+func (p *testCaller) allowedOverHTTP(route, body, shows string) bool {
+	method, path, _ := strings.Cut(route, " ")
+	ctx, cancel := context.WithTimeout(p.t.Context(), 30*time.Second)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, method, p.cred.HTTP+path, strings.NewReader(body))
+	if err != nil {
+		p.t.Error(err)
+		return false
+	}
+	r.Header.Set("Authorization", "Bearer "+p.cred.Token)
+	if body != "" {
+		r.Header.Set("Content-Type", cmp.Or(map[string]string{"/v1/events": events.ContentType}[path], "application/json"))
+	}
+	resp, err := http.DefaultClient.Do(r)
+	if err != nil {
+		p.t.Errorf("%s as %s: %v", route, p.name, err)
+		return false
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusForbidden || resp.StatusCode == http.StatusUnauthorized {
+		return false
+	}
+	switch {
+	case resp.StatusCode == http.StatusServiceUnavailable && path == "/metrics" && p.t.Context().Err() == nil:
+		return p.allowedOverHTTP(route, body, shows) // the endpoint serves only four requests at a time
+	case resp.StatusCode >= 500:
+		p.t.Errorf("%s as %s: %s", route, p.name, resp.Status)
+	}
+	if strings.HasPrefix(resp.Header.Get("Content-Type"), "text/event-stream") {
+		buf := make([]byte, 64<<10)
+		n, _ := io.ReadAtLeast(resp.Body, buf, 1)
+		return bytes.Contains(buf[:n], []byte(shows))
+	}
+	all, err := io.ReadAll(resp.Body)
+	if err != nil {
+		p.t.Error(err)
+	}
+	return bytes.Contains(all, []byte(shows)) && !bytes.Contains(all, []byte("may not bring"))
+}
