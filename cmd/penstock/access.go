@@ -22,29 +22,29 @@ func (a *app) accessCommand() *cobra.Command {
 	var q events.AskAccess
 	c := &cobra.Command{
 		Use:   "access [WHO] [ACTION] [THING]",
-		Short: "Show permissions and the lines that grant them",
+		Short: "Show permissions and where they are granted",
 		Long: `Lists permissions: who has them, the file and line that grants them, and since
-when. WHO limits the list to one name. With ACTION, the command says whether WHO
-may do it, which line decides or comes closest, and who else may. The exit code is
-0 for yes and 4 for no.
+when. WHO limits the list to one name. With ACTION, the command reports whether
+WHO is allowed to perform it, the permission that applies or is the closest
+match, and who else is allowed. The exit code is 0 if allowed and 4 if denied.
 
-WHO is the name of a credential or a source of definitions. THING is a workflow, an
+WHO is the name of a credential or a definition source. THING is a workflow, an
 environment or a definition (KIND/NAME), depending on the action; '*' means all.
-Asking about somebody else requires the permission run.read without limits.
+Checking another user's access requires an unrestricted run.read permission.
 
--f reads the permissions from files instead of a server, as if another source owned
-the installation. Use it to test a policy in continuous integration.
+-f reads the permissions from files instead of a server, as if another source
+owned the installation. Use it to test a policy in CI.
 
---at answers for the end of a day in the past. -o csv writes a spreadsheet for an
-access review.
+--at shows permissions as of the end of a past day. -o csv writes a spreadsheet
+for an access review.
 
-Until an installation has an owner, some permissions allow more than their limits
-say. --wide lists them, what they allowed in the last 90 days for this reason alone,
-and the lines that would keep it allowed.`,
+Until an installation has an owner, some permissions are broader than their
+declared scope. --wide lists them, the actions that only this broader access
+allowed in the last 90 days, and the permissions to add to keep that access.`,
 		Example: `  penstock access
   penstock access --at 2026-10-01 -o csv > access.csv
   penstock access ana environment.hold payroll-production
-  penstock access ana run.start payroll -f penstock/   # exit code 4 where ana may not`,
+  penstock access ana run.start payroll -f penstock/   # exit code 4 if ana is denied`,
 		Annotations: map[string]string{outputsAnnotation: "text,csv,json"},
 		RunE: func(cmd *cobra.Command, arg []string) (err error) {
 			for i, to := range []*string{&q.Who, &q.Action, &q.Thing} {
@@ -53,13 +53,13 @@ and the lines that would keep it allowed.`,
 				}
 			}
 			if q.Wide && len(files)+len(arg) > 0 {
-				return usagef("--wide lists all permissions of a server and takes no arguments or --file")
+				return usagef("--wide lists all permissions on a server and cannot be combined with arguments or --file")
 			}
 			if a.output == "csv" && (q.Wide || q.Action != "") {
 				return usagef("-o csv works only with the list of permissions, without ACTION or --wide")
 			}
 			if at != "" && (q.Wide || len(files) > 0) {
-				return usagef("--at needs a server and cannot be combined with --wide or --file")
+				return usagef("--at requires a server and cannot be combined with --wide or --file")
 			}
 			if q.At, err = parseAtFlag(at); err != nil {
 				return err
@@ -74,9 +74,9 @@ and the lines that would keep it allowed.`,
 			return a.printAccess(out, q)
 		},
 	}
-	c.Flags().StringArrayVarP(&files, "file", "f", nil, "read permissions from this `FILE|DIR` instead of a server; may be repeated")
+	c.Flags().StringArrayVarP(&files, "file", "f", nil, "read permissions from this `FILE|DIR` instead of a server; repeatable")
 	c.Flags().StringVar(&at, "at", "", "show permissions at the end of this `DAY`, or at a time")
-	c.Flags().BoolVar(&q.Wide, "wide", false, "list permissions that allow more than their limits say until the installation has an owner")
+	c.Flags().BoolVar(&q.Wide, "wide", false, "list permissions that are broader than their declared scope until the installation has an owner")
 	return c
 }
 
@@ -89,11 +89,11 @@ func (a *app) evaluateAccessFromFiles(names []string, q events.AskAccess) error 
 	}
 	set, more := parse.Files(files)
 	if bad := slices.DeleteFunc(append(problems, more...), func(p workflows.Problem) bool { return p.Warning }); len(bad) > 0 {
-		return &failure{exitCode: exitUsage, code: events.CodeInvalid, message: stripControlChars(bad[0].Error()), hint: "penstock check shows all problems"}
+		return &failure{exitCode: exitUsage, code: events.CodeInvalid, message: stripControlChars(bad[0].Error()), hint: "run penstock check to see all problems"}
 	}
 	c := set.Catalog()
 	if known, hint := c.Knows(q.Who); q.Who != "" && !known && !workflows.IsSource(q.Who) {
-		return &failure{exitCode: exitNotFound, code: events.CodeNotFound, message: "no roles name " + stripControlChars(q.Who), hint: hint}
+		return &failure{exitCode: exitNotFound, code: events.CodeNotFound, message: "no role includes " + stripControlChars(q.Who), hint: hint}
 	}
 	out := &events.Access{Definitions: c.Digest, Grants: c.GrantsOf(q.Who)}
 	if q.Action != "" {
@@ -144,7 +144,7 @@ func (a *app) printGrants(grants []events.Grant, who string) {
 		a.printNote("%s", oneLine(cmp.Or(prefixIfSet("no permissions for ", who), "only administrators have permissions")))
 		return
 	}
-	t := table{header: []string{"WHO", "MAY", "FOR", "AS", "BY", "SINCE"}}
+	t := table{header: []string{"WHO", "ACTIONS", "SCOPE", "ROLE", "DEFINED IN", "SINCE"}}
 	if !slices.ContainsFunc(grants, func(g events.Grant) bool { return g.Since != nil }) { // files have no grant times
 		t.header = t.header[:5]
 	}
@@ -172,7 +172,7 @@ func grantCells(g events.Grant) []string {
 
 func (a *app) printBroadPermissions(wide []events.Wide) {
 	if len(wide) == 0 {
-		a.printNote("no permission allows more than its limits say")
+		a.printNote("no permission is broader than its declared scope")
 	}
 	for _, w := range wide {
 		fmt.Fprintln(a.stdout, oneLine(w.What))
@@ -180,7 +180,7 @@ func (a *app) printBroadPermissions(wide []events.Wide) {
 			fmt.Fprintln(a.stdout, "  used: "+oneLine(used))
 		}
 		if w.Keep != "" {
-			fmt.Fprintln(a.stdout, "  to keep it: "+oneLine(w.Keep))
+			fmt.Fprintln(a.stdout, "  to keep this access: "+oneLine(w.Keep))
 		}
 	}
 }

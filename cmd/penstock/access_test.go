@@ -88,7 +88,7 @@ spec:
     - {roles: [release-manager], allow: [run.approve], environments: ['*-production']}
     - {roles: [auditor], allow: [run.read]}
     - {pools: [production], environments: ['*-production']}
-    - {sources: ['*'], definitions: []}    # a repository without a line of its own brings nothing
+    - {sources: ['*'], definitions: []}    # a repository without its own permission can apply nothing
     - {roles: [shop], allow: [run.start, run.cancel, environment.hold], workflows: ['shop-*'], environments: ['shop-*']}
     - {sources: ['git+https://git.acme.example/shop.git#main:penstock'], definitions: ['Workflow/shop-*', 'Scenario/*', 'Channel/shop-*'], environments: ['shop-*']}
 ---

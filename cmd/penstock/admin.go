@@ -5,7 +5,7 @@ import "github.com/spf13/cobra"
 // adminCommand groups the commands that administer a whole installation. Each
 // subcommand is defined in an admin_*.go file.
 func (a *app) adminCommand() *cobra.Command {
-	c := newParentCommand("admin", "Look after an installation as a whole",
+	c := newParentCommand("admin", "Administer an installation",
 		a.adminBackupCommand(),
 		a.adminBootstrapCommand(),
 		a.adminClockCommand(),
@@ -13,7 +13,7 @@ func (a *app) adminCommand() *cobra.Command {
 		a.adminOwnerCommand(),
 		a.adminRestoreCommand(),
 	)
-	c.Long = `What is done with an installation as a whole, rarely, and by whoever is
-responsible for it.`
+	c.Long = `Backs up, restores, configures and recovers an installation. These commands are
+for its administrators.`
 	return c
 }

@@ -21,14 +21,14 @@ func (a *app) adminBackupCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup FILE|DIR",
 		Short: "Back up a running installation to a file",
-		Long: `Copies a running installation to FILE, or to a new file with the time in its
-name in DIR: records, audit log, definitions, events, tasks, output and
-artifacts. It needs an administrator's credential and the HTTP API of an engine.
-With --nats it reads the NATS server directly and needs no engine. The copy is
-verified before the command succeeds.
+		Long: `Backs up a running installation to FILE, or to a new timestamped file in DIR.
+The backup contains records, the audit log, definitions, events, tasks, output
+and artifacts. It requires an administrator's credential and an engine's HTTP
+API. With --nats, it reads the NATS server directly and needs no engine. The
+backup is verified before the command succeeds.
 
-Keys and credentials in data directories are not copied. If workers pin
-task-key.pem, keep it with your secrets.`,
+Keys and credentials in data directories are not included. If workers pin
+task-key.pem, store it with your secrets.`,
 		Example: `  penstock admin backup /backup
   penstock admin backup penstock.tar --nats nats://nats-1:4222 --creds /etc/penstock/creds`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
@@ -43,7 +43,7 @@ func (a *app) runBackup(cmd *cobra.Command, o engine.Options, path string) error
 	if st, err := os.Stat(path); err == nil && st.IsDir() {
 		path = filepath.Join(path, "penstock-"+a.now().UTC().Format("20060102T150405Z")+".tar")
 	} else if err == nil {
-		return usagef("%s already exists", path).withHint("a backup never overwrites a file; name another file or a folder")
+		return usagef("%s already exists", path).withHint("backups never overwrite a file; specify another file or a directory")
 	}
 	tmp, err := os.CreateTemp(filepath.Dir(path), ".penstock-backup-*")
 	if err != nil {
@@ -87,8 +87,8 @@ func (a *app) writeBackup(cmd *cobra.Command, o engine.Options, w io.Writer) err
 		return err
 	}
 	if cred.HTTP == "" || cred.Token == "" {
-		return (&failure{exitCode: exitFailed, code: "failed", message: "the credential has no HTTP address or token, and a backup comes over HTTP"}).
-			withHint("the credential is %s (from %s)", from.path, from.source)
+		return (&failure{exitCode: exitFailed, code: "failed", message: "cannot download a backup: the credential has no HTTP address or token"}).
+			withHint("using credential %s (from %s)", from.path, from.source)
 	}
 	return downloadBackup(cmd.Context(), cred, cred.HTTP+"/v1/backup", w)
 }
@@ -113,7 +113,7 @@ func downloadBackup(ctx context.Context, cred *bus.Credential, url string, w io.
 		return fmt.Errorf("%s: %s: %s", url, resp.Status, stripControlChars(string(text)))
 	}
 	if _, err := io.Copy(w, resp.Body); err != nil {
-		return fmt.Errorf("the backup was interrupted; see the server's log: %w", err)
+		return fmt.Errorf("backup interrupted (see the server log): %w", err)
 	}
 	return nil
 }
@@ -124,11 +124,11 @@ func (a *app) adminRestoreCommand() *cobra.Command {
 		Use:   "restore FILE",
 		Short: "Restore a backup; runs stay stopped until you confirm",
 		Long: `Restores a backup into an empty data directory (--data), or with --nats into a
-NATS server without Penstock's streams. No engine may be running there.
+NATS server that has no Penstock streams. No engine may be running there.
 
-Deployments may have happened after the backup. Therefore all runs stay stopped
-until you have checked what is deployed and start a new epoch (penstock admin
-new-epoch). A restore that fails removes what it created and can be repeated.`,
+Because deployments may have happened after the backup, all runs stay stopped
+until you check what is deployed and start a new epoch (penstock admin
+new-epoch). A failed restore removes what it created and can be retried.`,
 		Example: `  penstock admin restore /backup/penstock-20261126T080000Z.tar --data /var/lib/penstock
   penstock admin restore penstock.tar --nats nats://nats-1:4222 --creds /etc/penstock/creds`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
@@ -149,9 +149,9 @@ new-epoch). A restore that fails removes what it created and can be repeated.`,
 				return err
 			}
 			if workers, needed := engine.NeedTaskKey(o.Dir); needed && o.External == "" && o.Creds == "" && o.Context == "" {
-				a.printNote("the backup has no keys: put the old server's task-key.pem into %s before the first start, or these workers refuse their tasks until they get new credentials: %s", o.Dir, strings.Join(workers, ", "))
+				a.printNote("the backup contains no keys: copy the old server's task-key.pem to %s before the first start, or these workers will reject their tasks until they get new credentials: %s", o.Dir, strings.Join(workers, ", "))
 			}
-			a.printNote("credentials are as they were on %s: check penstock auth list, and revoke credentials of people who have left since", formatTime(m.Began))
+			a.printNote("credentials were restored as of %s: check penstock auth list and revoke those of users who have left since", formatTime(m.Began))
 			a.printNote("all runs are stopped: start the server, check what is deployed, then run penstock admin new-epoch --all --reason TEXT")
 			return nil
 		},
@@ -173,6 +173,6 @@ func (a *app) printBackup(m *engine.BackupManifest, path string) error {
 		t.addRow(s.Name, fmt.Sprint(contents.Messages), fmt.Sprint(contents.LastSeq), fmt.Sprint(s.Bytes))
 	}
 	t.print(a.stdout, "")
-	printFields(a.stdout, "", "Backup", path, "Of", m.Began.Format(time.RFC3339), "By", m.Version)
+	printFields(a.stdout, "", "Backup", path, "Created", m.Began.Format(time.RFC3339), "Version", m.Version)
 	return nil
 }

@@ -27,24 +27,25 @@ func (a *app) adminBootstrapCommand() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
 		Use:   "bootstrap [config|accounts|streams]",
-		Short: "Configure your own NATS server for Penstock",
-		Long: `Prints what your own NATS server or cluster needs for Penstock. "config" prints
-a nats-server configuration with the same accounts, users and permissions as the
-embedded server. "accounts" prints them as a table, for a server in operator
-mode, where nsc creates accounts. "streams" prints a script for the nats command
-that creates all streams and buckets. The engine creates them at its first
-start, so the script is optional.
+		Short: "Configure an external NATS server for Penstock",
+		Long: `Prints what an external NATS server or cluster needs for Penstock. "config"
+prints a nats-server configuration with the same accounts, users and permissions
+as the embedded server. "accounts" prints them as a table, for a server in
+operator mode, where nsc creates accounts. "streams" prints a script for the
+nats command that creates all streams and buckets. The script is optional,
+because the engine creates them when it first starts.
 
---out writes the configuration to a folder, with passwords, the engine's logins
-(engine.json) and a credential file for each member. To add members later, run
-it again with --member and reload the server.
+--out writes the configuration to a directory, along with passwords, the
+engine's logins (engine.json) and a credential file for each member. To add
+members later, run it again with --member and reload the server.
 
---dry-run connects like the engine and compares the streams with what is needed.
---apply also creates the missing ones. Existing ones are never changed.
+--dry-run connects as the engine does and compares the existing streams with the
+required ones. --apply also creates the missing ones. Existing streams are never
+changed.
 
-In operator mode every export is private and needs an activation for its
-account, and every import of a service must share the connection, which tells
-the engine who asks.`,
+In operator mode, every export is private and needs an activation for its
+account. Every service import must share connection information, which is how
+the engine identifies the caller.`,
 		Example: `  penstock admin bootstrap --route nats://nats-1:6222 --route nats://nats-2:6222 --route nats://nats-3:6222 > nats.conf
   penstock admin bootstrap --member admin:ops --member worker:builder-1:builders --member publisher:git > nats.conf
   penstock admin bootstrap --out nats --member admin:ops --member worker:builder-1
@@ -58,7 +59,7 @@ the engine who asks.`,
 			}
 			if out != "" {
 				if apply || dry || what != "config" || o.Creds != "" || o.Context != "" {
-					return usagef("--out writes the configuration of a server; of the other flags it takes --member, --route and --nats, for the address in the credentials")
+					return usagef("--out writes a server configuration and can be combined only with --member, --route and --nats (the address in the credentials)")
 				}
 				return a.writeClusterConfig(out, o.External, members, routes)
 			}
@@ -67,7 +68,7 @@ the engine who asks.`,
 			}
 			for flag, value := range map[string]string{"--nats": o.External, "--creds": o.Creds, "--context": o.Context} {
 				if value != "" {
-					return usagef("%s says where to look or to make streams; say --dry-run or --apply too", flag)
+					return usagef("%s requires --dry-run or --apply", flag)
 				}
 			}
 			if !cmd.Flags().Changed("member") {
@@ -78,11 +79,11 @@ the engine who asks.`,
 	}
 	addExternalNATSFlags(cmd, &o)
 	f := cmd.Flags()
-	f.StringArrayVar(&members, "member", nil, "user of the configuration, `KIND:NAME` or worker:NAME:POOL; repeatable (default: those of the examples)")
-	f.StringArrayVar(&routes, "route", nil, "`URL` of a server of the cluster, as nats://HOST:6222; repeatable")
+	f.StringArrayVar(&members, "member", nil, "NATS user to configure, as `KIND:NAME` or worker:NAME:POOL; repeatable (default: the users in the examples)")
+	f.StringArrayVar(&routes, "route", nil, "`URL` of a server in the cluster, as nats://HOST:6222; repeatable")
 	f.StringVar(&out, "out", "", "`DIR` to write the configuration, passwords and credentials to")
 	f.BoolVar(&apply, "apply", false, "create missing streams and buckets")
-	f.BoolVar(&dry, "dry-run", false, "only list missing and different streams and buckets")
+	f.BoolVar(&dry, "dry-run", false, "only list streams and buckets that are missing or differ")
 	return cmd
 }
 
@@ -106,7 +107,7 @@ func (a *app) writeClusterConfig(dir, url string, members, routes []string) erro
 		for _, path := range written {
 			fmt.Fprintln(a.stdout, path)
 		}
-		a.printNote("these files contain passwords; give each credential only to its owner\na running server applies the change with: nats-server --signal reload")
+		a.printNote("these files contain passwords; give each credential only to its owner\nto apply the change to a running server: nats-server --signal reload")
 	})
 }
 
@@ -132,8 +133,8 @@ func (a *app) printClusterConfig(what string, members, routes []string, replicas
 		return err
 	}
 	fmt.Fprint(a.stdout, `#!/bin/sh
-# Makes the streams, buckets and consumers of Penstock with the nats client, as
-# its engine would. The client needs a context for each account: `+strings.Join(natsContextNames(c), ", ")+`.
+# Creates Penstock's streams, buckets and consumers with the nats client, as
+# the engine would. The client needs a context for each account: `+strings.Join(natsContextNames(c), ", ")+`.
 set -eu
 `)
 	for _, s := range c.Streams {
@@ -147,7 +148,7 @@ set -eu
 
 // printAccounts prints the exports, imports and users to create in each account.
 func (a *app) printAccounts(list []engine.Account) {
-	t := table{header: []string{"ACCOUNT", "", "", "SUBJECT", "WITH"}}
+	t := table{header: []string{"ACCOUNT", "", "", "SUBJECT", "DETAILS"}}
 	for _, acc := range list {
 		stores := "without JetStream"
 		if acc.JetStream {
@@ -158,7 +159,7 @@ func (a *app) printAccounts(list []engine.Account) {
 			t.addRow("", "export", s.Kind, s.Subject, "for "+s.Account)
 		}
 		for _, s := range acc.Imports {
-			from := "of " + s.Account
+			from := "from " + s.Account
 			if s.Kind == "service" {
 				from += ", shares the connection"
 			}
@@ -202,7 +203,7 @@ func natsContextNames(c *engine.Cluster) []string {
 // apply is set, creates the missing ones.
 func (a *app) bootstrapStreams(ctx context.Context, o engine.Options, apply bool) error {
 	if o.External == "" && o.Creds == "" && o.Context == "" {
-		return usagef("which NATS server? The embedded one needs nothing").withHint("--nats URL, with --creds DIR, --context NAME or NATS_PASSWORD")
+		return usagef("no external NATS server specified; the embedded server needs no bootstrap").withHint("use --nats URL with --creds DIR, --context NAME or NATS_PASSWORD")
 	}
 	dir, err := os.MkdirTemp("", "penstock-bootstrap-") // scratch space only
 	if err != nil {
@@ -221,11 +222,11 @@ func (a *app) bootstrapStreams(ctx context.Context, o engine.Options, apply bool
 	}
 	different := slices.ContainsFunc(list, func(s engine.StreamState) bool { return s.State == "different" })
 	if different {
-		return (&failure{exitCode: exitFailed, code: "different", message: "some streams have wrong settings; nothing was changed"}).
-			withHint("correct them with nats stream edit, or remove them if they are empty")
+		return (&failure{exitCode: exitFailed, code: "different", message: "some streams have incorrect settings; nothing was changed"}).
+			withHint("fix them with nats stream edit, or delete them if they are empty")
 	}
 	if !apply && slices.ContainsFunc(list, func(s engine.StreamState) bool { return s.State == "missing" }) {
-		a.printNote("--apply creates missing streams; the engine also does at its first start")
+		a.printNote("use --apply to create the missing streams, or let the engine create them when it first starts")
 	}
 	return nil
 }

@@ -115,8 +115,8 @@ func TestBootstrap_UsageErrors(t *testing.T) {
 		t.Setenv(name, "")
 	}
 	for want, args := range map[string][]string{
-		"which NATS server?":             {"--apply"},
-		"say --dry-run or --apply":       {"--nats", "nats://a:4222"},
+		"no external NATS server":        {"--apply"},
+		"requires --dry-run or --apply":  {"--nats", "nats://a:4222"},
 		"is not config, accounts or":     {"everything"},
 		"must be KIND:NAME":              {"--member", "ops"},
 		"must be user, admin, worker":    {"--member", "robot:r"},

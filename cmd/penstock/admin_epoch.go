@@ -18,24 +18,25 @@ func (a *app) adminEpochCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "new-epoch",
 		Short: "Resume partitions after records were lost or changed",
-		Long: `All runs are spread over 256 partitions. A partition stops if its records were
-lost or changed, for example by a broken disk or an old copy, because it might
-deploy with an approval that no longer exists. All others continue.
+		Long: `Runs are spread over 256 partitions. A partition stops if its records were lost
+or changed, for example by a disk failure or a restore from an old backup,
+because it might otherwise deploy with an approval that no longer exists. The
+other partitions keep running.
 
-Without --reason the command lists stopped partitions, the cause, and the losses
-that the audit log shows. With --reason a partition continues with the data that
-exists. The audit log first records the loss, the reason and your name. Check
-the listed runs and their deployments before.`,
+Without --reason, the command lists the stopped partitions, the cause, and the
+losses that the audit log shows. With --reason, a partition resumes with the
+remaining data, after the audit log records the loss, the reason and your name.
+Check the listed runs and their deployments first.`,
 		Example: `  penstock admin new-epoch
-  penstock admin new-epoch --partition 17 --reason "disk replaced; the runs were looked at"
-  penstock admin new-epoch --all --reason "restored from the backup of Monday" --yes`,
+  penstock admin new-epoch --partition 17 --reason "disk replaced; runs checked"
+  penstock admin new-epoch --all --reason "restored from Monday's backup" --yes`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			one := cmd.Flags().Changed("partition")
 			if reason != "" && one == all {
-				return usagef("choose --partition N or --all")
+				return usagef("specify either --partition N or --all")
 			}
 			if one && (partition < 0 || partition >= events.Partitions) {
-				return usagef("--partition is 0 to %d", events.Partitions-1)
+				return usagef("--partition must be between 0 and %d", events.Partitions-1)
 			}
 			var q events.NewEpoch
 			if one {
@@ -47,8 +48,8 @@ the listed runs and their deployments before.`,
 	f := c.Flags()
 	f.IntVar(&partition, "partition", 0, "`NUMBER` of the partition")
 	f.BoolVar(&all, "all", false, "all stopped partitions")
-	f.StringVar(&reason, "reason", "", "`TEXT` for the audit log: why the partition may continue")
-	f.BoolVar(&yes, "yes", false, "do not ask")
+	f.StringVar(&reason, "reason", "", "`TEXT` for the audit log: why the partition can resume")
+	f.BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return c
 }
 
@@ -65,7 +66,7 @@ func (a *app) runNewEpoch(ctx context.Context, q events.NewEpoch, reason string,
 	if reason == "" || len(stopped.Epochs) == 0 {
 		return printResult(a, stopped, func(events.Epochs) {
 			if len(stopped.Epochs) == 0 {
-				fmt.Fprintln(a.stdout, "no partition is stopped")
+				fmt.Fprintln(a.stdout, "no partitions are stopped")
 				return
 			}
 			printEpochs(a.stdout, stopped)
@@ -73,12 +74,12 @@ func (a *app) runNewEpoch(ctx context.Context, q events.NewEpoch, reason string,
 			if q.Partition != nil {
 				which = fmt.Sprint("--partition ", *q.Partition)
 			}
-			a.printNote("nothing was changed; to continue with the existing data: penstock admin new-epoch %s --reason TEXT", which)
+			a.printNote("nothing was changed; to resume with the remaining data: penstock admin new-epoch %s --reason TEXT", which)
 		})
 	}
 	if !yes {
 		printEpochs(a.stderr, stopped)
-		if err := a.confirm(ctx, "let "+formatCount(len(stopped.Epochs), "partition")+" go on from what there is", "nothing was changed"); err != nil {
+		if err := a.confirm(ctx, "resume "+formatCount(len(stopped.Epochs), "partition")+" with the remaining data", "nothing was changed"); err != nil {
 			return err
 		}
 	}
@@ -106,12 +107,8 @@ func printEpochs(w io.Writer, list events.Epochs) {
 	for _, line := range events.StoppedLines(stopped) {
 		fmt.Fprintln(w, oneLine(line))
 	}
-	switch len(resumed) {
-	case 0:
-	case 1:
-		fmt.Fprintln(w, events.PartitionNames(resumed), "goes on")
-	default:
-		fmt.Fprintln(w, events.PartitionNames(resumed), "go on")
+	if len(resumed) > 0 {
+		fmt.Fprintln(w, events.PartitionNames(resumed), "resumed")
 	}
 	for _, e := range list.Epochs {
 		if len(e.Lost)+len(e.Problems) == 0 {

@@ -15,18 +15,19 @@ func (a *app) adminOwnerCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "owner [SOURCE]",
 		Short: "Show or set the source that owns this installation",
-		Long: `One source of definitions owns an installation and may bring every definition.
-Other sources bring what Roles allow. Only the owner, and people who may do
-everything, can bring Roles. So nobody can grant permissions that they do not
-have. penstock definitions lists the sources.
+		Long: `One definition source owns an installation and can apply any definition. Other
+sources can apply only what Roles allow. Only the owner and users with full
+access can apply Roles, so users cannot grant permissions that they do not have.
+Run penstock definitions to list the sources.
 
-Without SOURCE the command shows the owner. With SOURCE an administrator sets it
-and sees what changes; --dry-run changes nothing. The source "apply" is neither
-a folder nor a repository: then only administrators, and roles that may do
-everything, bring Roles. The audit log records the change.
+Without SOURCE, the command shows the owner. With SOURCE, it sets the owner and
+shows what changes; this requires an administrator. --dry-run changes nothing.
+If the owner is the source "apply", which is neither a folder nor a repository,
+only administrators and roles with full access can apply Roles. The audit log
+records the change.
 
-An installation from an earlier version has no owner until one is set; its
-permissions keep their wider meaning. --none returns to that.`,
+An installation created by an earlier version has no owner until you set one,
+and its permissions keep their broader scope. --none restores that behavior.`,
 		Example: `  penstock admin owner
   penstock admin owner folder:/srv/platform --dry-run
   penstock admin owner git+https://git.acme.example/platform.git#main:penstock
@@ -36,16 +37,16 @@ permissions keep their wider meaning. --none returns to that.`,
 				q.Source = arg[0]
 			}
 			if q.None && q.Source != "" {
-				return usagef("name a source, or give --none")
+				return usagef("specify either a source or --none")
 			}
 			if q.DryRun && !q.None && q.Source == "" {
-				return usagef("--dry-run needs the source that would be the owner, or --none")
+				return usagef("--dry-run requires a source or --none")
 			}
 			return a.showOrSetOwner(cmd.Context(), q)
 		},
 	}
 	cmd.Flags().BoolVar(&q.DryRun, "dry-run", false, "only show what would change")
-	cmd.Flags().BoolVar(&q.None, "none", false, "remove the owner; permissions have their wider meaning of earlier versions")
+	cmd.Flags().BoolVar(&q.None, "none", false, "remove the owner; permissions return to the broader scope of earlier versions")
 	return cmd
 }
 
@@ -67,10 +68,10 @@ func (a *app) showOrSetOwner(ctx context.Context, q events.NameOwner) error {
 		case named.Owner == "":
 			a.printNote("the installation no longer has an owner (was %s)", stripControlChars(cmp.Or(named.Before, "none")))
 		default:
-			a.printNote("the installation belongs to %s (was %s)", stripControlChars(named.Owner), stripControlChars(cmp.Or(named.Before, "none")))
+			a.printNote("the installation is now owned by %s (was %s)", stripControlChars(named.Owner), stripControlChars(cmp.Or(named.Before, "none")))
 		}
 		if !q.None {
-			a.printNote("Runs, credentials and other definitions stay. To undo this: penstock admin owner %s", shellQuote(cmp.Or(named.Before, "--none")))
+			a.printNote("Runs, credentials and other definitions are unchanged. To undo: penstock admin owner %s", shellQuote(cmp.Or(named.Before, "--none")))
 		}
 	})
 }

@@ -26,21 +26,22 @@ func (a *app) applyCommand() *cobra.Command {
 	request := events.Apply{Wait: 30_000}
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE|DIR|-",
-		Short: "Put definitions in force",
-		Long: `Sends definitions to the server, which checks them and puts the valid ones in
-force. A document with errors is refused with all its errors and does not affect
-the others; the exit code is then 2. Running runs keep their definitions. In a
-directory, all .yaml and .yml files count except hidden ones.
+		Short: "Apply definitions to the server",
+		Long: `Sends definitions to the server, which validates them and activates the valid
+ones. A document with errors is rejected, with all its errors listed, and does
+not affect the others; the exit code is then 2. Runs in progress keep their
+definitions. In a directory, all .yaml and .yml files are read except hidden
+ones.
 
---source names where the definitions come from. The default is the repository
-and the path in it. --prune removes definitions that came from the same source
-earlier and are no longer in the files. Nothing else is removed.
+--source names the source of the definitions. The default is the repository and
+the path in it. --prune removes definitions that were applied from the same
+source and are no longer in the files. Nothing else is removed.
 
-The command first shows what changes and what that means, like penstock diff. It
-asks before it removes or weakens something. Without a terminal, removing needs
---yes, and weakened rules are only reported. --no-weaker refuses a change that
-weakens anything. Definitions from a folder or repository that the server
-watches must be changed there.`,
+The command first shows the changes and their effects, like penstock diff. It
+asks for confirmation before it removes or weakens anything. Without a terminal,
+removals require --yes, and weakened rules are only reported. --no-weaker
+rejects a change that weakens anything. Definitions from a folder or repository
+that the server watches must be changed there.`,
 		Example: `  penstock apply -f penstock/
   penstock apply -f release.yaml --dry-run
   penstock apply -f penstock/ --source checkout --prune --yes
@@ -48,7 +49,7 @@ watches must be changed there.`,
   generate | penstock apply -f -`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if len(files) == 0 {
-				return usagef("penstock apply needs -f FILE, DIR or -").withHint("penstock apply -f penstock/")
+				return usagef("penstock apply requires -f FILE, DIR or -").withHint("penstock apply -f penstock/")
 			}
 			var unread []workflows.Problem
 			var err error
@@ -56,7 +57,7 @@ watches must be changed there.`,
 				return err
 			}
 			if a.printProblems(unread) && request.Prune {
-				return usagef("with --prune all files must be readable; otherwise their definitions would be removed")
+				return usagef("--prune requires all files to be readable, because their definitions would otherwise be removed")
 			}
 			named := request.Source != ""
 			request.Source = cmp.Or(request.Source, defaultSourceName(files))
@@ -65,7 +66,7 @@ watches must be changed there.`,
 				err = a.warnAboutLegacySource(cmd.Context(), legacySourceName(files))
 			}
 			if err == nil && len(unread) > 0 {
-				return usagef("%s could not be read; the others were applied", formatCount(len(unread), "file"))
+				return usagef("cannot read %s; the other files were applied", formatCount(len(unread), "file"))
 			}
 			return err
 		},
@@ -75,8 +76,8 @@ watches must be changed there.`,
 	f.BoolVar(&dryRun, "dry-run", false, "only show what would change")
 	f.BoolVar(&request.Prune, "prune", false, "remove definitions from the same source that are no longer in the files")
 	f.StringVar(&request.Source, "source", "", "`NAME` of the source of the files (default: the repository and the path in it)")
-	f.BoolVar(&request.NoWeaker, "no-weaker", false, "refuse all changes if one weakens a rule or extends permissions")
-	f.BoolVarP(&yes, "yes", "y", false, "do not ask")
+	f.BoolVar(&request.NoWeaker, "no-weaker", false, "reject all changes if any weakens a rule or extends permissions")
+	f.BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	return cmd
 }
 
@@ -197,7 +198,7 @@ func (a *app) printApplied(applied events.Applied, sent []events.SourceFile, dry
 	}
 	if bad := countErrors(applied.Problems); refused > 0 || bad > 0 {
 		return &failure{exitCode: exitUsage, code: events.CodeInvalid,
-			message: fmt.Sprintf("%s in the definitions; documents with problems are not in force", formatCount(max(refused, bad), "problem"))}
+			message: fmt.Sprintf("%s in the definitions; documents with problems were not applied", formatCount(max(refused, bad), "problem"))}
 	}
 	return nil
 }
@@ -212,7 +213,7 @@ func (a *app) readSourceFiles(names []string) ([]events.SourceFile, []workflows.
 	sources := make([]events.SourceFile, len(files))
 	for i, f := range files {
 		if len(f.Content) > parse.MaxFile {
-			return nil, nil, usagef("%s: the file is larger than %d bytes", f.Name, parse.MaxFile).withHint("split it into several files")
+			return nil, nil, usagef("%s: file is larger than %d bytes", f.Name, parse.MaxFile).withHint("split it into several files")
 		}
 		text, err := events.Text(f.Content) // JSON encoding would replace invalid UTF-8
 		if err != nil {
@@ -241,11 +242,11 @@ func (a *app) readDefinitionFiles(names []string) (files []parse.File, unread []
 		unread = append(unread, problems...)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			return nil, nil, usagef("%s: there is no such file or directory", name)
+			return nil, nil, usagef("%s: no such file or directory", name)
 		case err != nil:
 			return nil, nil, usagef("%s", err)
 		case len(found)+len(problems) == 0:
-			return nil, nil, usagef("%s: there is no .yaml or .yml file in it", name).withHint("penstock init writes some")
+			return nil, nil, usagef("%s: no .yaml or .yml files found", name).withHint("run penstock init to create some")
 		}
 		for _, f := range found {
 			if key := filepath.Clean(f.Name); !seen[key] {
@@ -347,7 +348,7 @@ func (a *app) warnAboutLegacySource(ctx context.Context, path string) error {
 		}
 	}
 	if len(left) > 0 {
-		a.printNote("%s stay in force: an earlier version applied them as %q, which may mean another repository: %s\nif they are not needed: penstock apply -f FILE --source %s --prune, with a FILE that holds what is",
+		a.printNote("%s not pruned: an earlier version applied them from source %q, which may be another repository: %s\nto remove them: penstock apply -f FILE --source %s --prune, where FILE has only the definitions to keep",
 			formatCount(len(left), "definition"), path, stripControlChars(strings.Join(left, ", ")), path)
 	}
 	return nil

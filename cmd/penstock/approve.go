@@ -20,7 +20,7 @@ const decisionTTL = 5 * time.Minute
 func (a *app) approveCommand() *cobra.Command {
 	return a.decideCommand(events.Approve, &cobra.Command{
 		Use:   "approve [RUN] [STATE]",
-		Short: "Approve a run that waits for approval",
+		Short: "Approve a run that is waiting for approval",
 		Example: `  penstock approve
   penstock approve k3f9
   penstock approve k3f9 approve --comment "canary looks good" --yes
@@ -32,7 +32,7 @@ func (a *app) approveCommand() *cobra.Command {
 func (a *app) rejectCommand() *cobra.Command {
 	return a.decideCommand(events.Reject, &cobra.Command{
 		Use:     "reject [RUN] [STATE]",
-		Short:   "Reject what a run waits for",
+		Short:   "Reject a run that is waiting for approval",
 		Example: `  penstock reject k3f9 --comment "the migration is missing"`,
 	})
 }
@@ -51,15 +51,17 @@ func (a *app) decideCommand(decision string, cmd *cobra.Command) *cobra.Command 
 	d := events.Decide{Decision: decision}
 	var yes bool
 	var notBefore string
-	cmd.Long = `Shows what you decide on, asks for confirmation on a terminal, and sends the
-decision. It counts only for the content shown: if that changes in the meantime,
-the decision is refused. Nothing is asked with --yes, without a terminal, or with
---content and the digest from a notification or penstock why. For lists in
-results only the length is shown; penstock get RUN -o json shows everything.
+	cmd.Long = `Shows the content to review, asks for confirmation on a terminal, and submits
+your decision. The decision applies only to the content shown: if the content
+changes in the meantime, the decision is not accepted. There is no prompt with
+--yes, without a terminal, or with --content and the digest from a notification
+or penstock why. Lists in results are shown by length only; run penstock get RUN
+-o json to see everything.
 
-Without RUN it takes the run that waits for you; if there are several, it asks
-or lists them. STATE is needed only if several approvals are open. The exit code
-is 4 if you may not decide; the message says why.`
+Without RUN, the command uses the run that is waiting for you; if there are
+several, it prompts for one or lists them. STATE is required only if several
+approvals are open. If you are not allowed to decide, the command shows why and
+exits with 4.`
 	cmd.ValidArgsFunction = a.completeArgs(completeRuns, completeApprovals)
 	cmd.RunE = func(cmd *cobra.Command, arg []string) error {
 		if len(arg) > 0 {
@@ -75,11 +77,11 @@ is 4 if you may not decide; the message says why.`
 		return a.reviewAndDecide(cmd.Context(), d, yes)
 	}
 	f := cmd.Flags()
-	f.StringVarP(&d.Comment, "comment", "m", "", "`TEXT` for the record")
-	f.StringVar(&d.Content, "content", "", "`DIGEST` of the content you decide on")
-	f.BoolVarP(&yes, "yes", "y", false, "do not ask")
+	f.StringVarP(&d.Comment, "comment", "m", "", "comment `TEXT` to record")
+	f.StringVar(&d.Content, "content", "", "`DIGEST` of the content that you reviewed")
+	f.BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	if decision == events.Approve {
-		f.StringVar(&notBefore, "not-before", "", "the approval counts from this `TIME`: 2026-11-23T18:00:00Z, or 2h for 2 hours from now")
+		f.StringVar(&notBefore, "not-before", "", "make the approval take effect at this `TIME`: 2026-11-23T18:00:00Z, or 2h for 2 hours from now")
 	}
 	return cmd
 }
@@ -88,8 +90,8 @@ func (a *app) withdrawCommand() *cobra.Command {
 	return a.approvalActionCommand(&events.Decide{Decision: events.Withdraw}, &cobra.Command{
 		Use:   "withdraw RUN [STATE]",
 		Short: "Withdraw your decision on an open approval",
-		Long: `Removes your latest decision on an approval, as if you had not decided. An
-approval that is complete cannot be changed.`,
+		Long: `Removes your latest decision on an approval, as if you had not decided. A
+completed approval cannot be changed.`,
 		Example: `  penstock withdraw k3f9`,
 	})
 }
@@ -97,10 +99,10 @@ approval that is complete cannot be changed.`,
 func (a *app) escalateCommand() *cobra.Command {
 	return a.approvalActionCommand(&events.Decide{Decision: events.Escalate}, &cobra.Command{
 		Use:   "escalate RUN [STATE]",
-		Short: "Notify the next role about a waiting approval now",
+		Short: "Escalate a pending approval to the next role now",
 		Long: `Notifies the role in remind.escalate.to immediately instead of after the
-configured time. This does not change who may approve.`,
-		Example: `  penstock escalate k3f9 --comment "the customer waits"`,
+configured time. This does not change who can approve.`,
+		Example: `  penstock escalate k3f9 --comment "a customer is waiting"`,
 	})
 }
 
@@ -108,25 +110,26 @@ func (a *app) delegateCommand() *cobra.Command {
 	d := &events.Decide{Decision: events.Delegate}
 	cmd := a.approvalActionCommand(d, &cobra.Command{
 		Use:   "delegate RUN [STATE] --to USER",
-		Short: "Let another person decide on an approval for you",
-		Long: `Another person decides on this approval with your roles; your own vote no longer
-counts. Take it back with penstock withdraw. You cannot name somebody who may
-not decide, such as an author of the change.`,
+		Short: "Delegate your decision on an approval to another user",
+		Long: `Lets another user decide on this approval with your roles; your own vote no
+longer counts. To undo this, run penstock withdraw. You cannot delegate to a
+user who is not allowed to decide, such as an author of the change.`,
 		Example: `  penstock delegate k3f9 --to li --comment "back on Monday"`,
 	})
-	cmd.Flags().StringVar(&d.To, "to", "", "`USER` who decides for you")
+	cmd.Flags().StringVar(&d.To, "to", "", "`USER` to delegate to")
 	return cmd
 }
 
 func (a *app) authorsCommand() *cobra.Command {
 	return a.approvalActionCommand(&events.Decide{Decision: events.NameAuthors}, &cobra.Command{
 		Use:   "authors RUN USER...",
-		Short: "Name the authors of a change if no build can find them",
-		Long: `Names the authors of a change if penstock why says that they are unknown, or
-that everybody in the history counts. Name all of them: users, or git:<e-mail>
-for people without an account. This needs the permission run.authors and is
-recorded. You count as an author too, so somebody else must approve.`,
-		Example:           `  penstock authors k3f9 ana git:ben@acme.example --comment "the history was written anew"`,
+		Short: "Set the authors of a change when a build cannot determine them",
+		Long: `Sets the authors of a change. Use it if penstock why reports that the authors
+are unknown, or that everyone in the Git history counts as an author. List all
+authors: user names, or git:<email> for people without an account. This requires
+the run.authors permission and is recorded. You also count as an author, so
+another user must approve.`,
+		Example:           `  penstock authors k3f9 ana git:ben@acme.example --comment "the history was rewritten"`,
 		Args:              cobra.MinimumNArgs(2),
 		ValidArgsFunction: a.completeArgs(completeRuns),
 	})
@@ -145,14 +148,14 @@ func (a *app) approvalActionCommand(d *events.Decide, cmd *cobra.Command) *cobra
 			d.State = strings.Join(arg[1:], "")
 		}
 		if d.Decision == events.Delegate && d.To == "" {
-			return usagef("name the person who decides: --to USER")
+			return usagef("--to USER is required")
 		}
 		if _, err := a.resolveApproval(cmd.Context(), d); err != nil {
 			return err
 		}
 		return a.sendDecision(cmd.Context(), *d)
 	}
-	cmd.Flags().StringVarP(&d.Comment, "comment", "m", "", "`TEXT` for the record")
+	cmd.Flags().StringVarP(&d.Comment, "comment", "m", "", "comment `TEXT` to record")
 	return cmd
 }
 
@@ -184,7 +187,7 @@ func (a *app) parseFutureTime(s string) (time.Time, error) {
 	}
 	d, err := workflows.ParseDuration(s)
 	if err != nil {
-		return time.Time{}, usagef("%q is neither a time such as 2026-11-23T18:00:00Z nor a duration such as 2h", s)
+		return time.Time{}, usagef("invalid time %q: use a timestamp such as 2026-11-23T18:00:00Z or a duration such as 2h", s)
 	}
 	return a.now().Add(d.D()).UTC().Truncate(time.Second), nil
 }
@@ -232,13 +235,13 @@ func decisionCommandName(decision string) string {
 func describeSubmittedDecision(d events.Decide) string {
 	switch d.Decision {
 	case events.Defer:
-		return "approved from " + formatTime(d.NotBefore) + " on:"
+		return "approved, effective " + formatTime(d.NotBefore) + ":"
 	case events.RequestChanges:
 		return "requested changes to"
 	case events.Delegate:
-		return "left to " + d.To + ":"
+		return "delegated to " + d.To + ":"
 	case events.NameAuthors:
-		return "named the authors for"
+		return "set the authors for"
 	}
 	return d.Decision
 }
@@ -258,15 +261,15 @@ func selectOpenApproval(why events.WhyView, state string) (events.WaitReason, er
 	switch {
 	case run.Status == "done":
 		return events.WaitReason{}, (&failure{exitCode: exitFailed, code: events.CodeConflict,
-			message: fmt.Sprintf("run %s has ended (%s); no decision is open", run.ID, run.Outcome)}).withHint("penstock why %s", run.ID)
+			message: fmt.Sprintf("run %s has ended (%s) and has no open approval", run.ID, run.Outcome)}).withHint("penstock why %s", run.ID)
 	case len(open) == 0:
 		return events.WaitReason{}, (&failure{exitCode: exitFailed, code: events.CodeConflict,
-			message: fmt.Sprintf("run %s waits for no approval; it is in %s", run.ID, run.State)}).withHint("penstock why %s", run.ID)
+			message: fmt.Sprintf("run %s is not waiting for approval; it is in state %s", run.ID, run.State)}).withHint("penstock why %s", run.ID)
 	case state == "":
-		return events.WaitReason{}, usagef("run %s waits for %d approvals; name one of: %s", run.ID, len(open), strings.Join(names, ", "))
+		return events.WaitReason{}, usagef("run %s has %d open approvals; specify one of: %s", run.ID, len(open), strings.Join(names, ", "))
 	}
 	return events.WaitReason{}, &failure{exitCode: exitNotFound, code: events.CodeNotFound,
-		message: fmt.Sprintf("run %s waits for no approval in %q, but in: %s", run.ID, state, strings.Join(names, ", "))}
+		message: fmt.Sprintf("run %s has no open approval in state %q; open approvals: %s", run.ID, state, strings.Join(names, ", "))}
 }
 
 // printApprovalSummary prints the content under review to stderr.
@@ -283,8 +286,8 @@ func (a *app) printApprovalSummary(run events.RunView, r events.WaitReason, chan
 	for _, warning := range r.Warnings {
 		shown = append(shown, "Warning", warning)
 	}
-	printFields(a.stderr, "", append(shown, "Rule", r.Rule, "Have", strings.Join(r.Have, "; "),
-		"Missing", strings.Join(r.Missing, "; "), "Until", a.formatRelativeTime(r.Until, "left"), "Content", r.Content)...)
+	printFields(a.stderr, "", append(shown, "Rule", r.Rule, "Received", strings.Join(r.Have, "; "),
+		"Missing", strings.Join(r.Missing, "; "), "Deadline", a.formatRelativeTime(r.Until, "left"), "Content", r.Content)...)
 }
 
 // maxCommits is the maximum number of commits in an approval summary.
@@ -296,10 +299,10 @@ func commitChangeFields(c events.ChangeView) []string {
 	if c.Commit == "" || c.Deployed == "" {
 		return nil
 	}
-	text := shortCommit(c.Commit) + " instead of " + shortCommit(c.Deployed)
+	text := shortCommit(c.Commit) + " replaces " + shortCommit(c.Deployed)
 	switch {
 	case c.Back && c.Total > 0:
-		text += ", which takes away " + formatCount(c.Total, "commit")
+		text += ", removing " + formatCount(c.Total, "commit")
 	case c.Back:
 		text += ", which is newer"
 	case c.Total > 0:
@@ -308,7 +311,7 @@ func commitChangeFields(c events.ChangeView) []string {
 	if c.Note != "" {
 		text += "; " + c.Note
 	}
-	shown := []string{c.Environment + " gets", text}
+	shown := []string{c.Environment + " changes", text}
 	for _, e := range c.Commits[:min(len(c.Commits), maxCommits)] {
 		shown = append(shown, "  "+shortCommit(e.Commit), e.Subject+" ("+e.Author+")")
 	}
@@ -322,7 +325,7 @@ func withDecisionHint(err error, d events.Decide) error {
 	}
 	switch f.exitCode {
 	case exitDenied:
-		return f.withHint("who can decide: penstock why %s\nwith another credential: penstock %s %s %s --credential FILE", d.Run, decisionCommandName(d.Decision), d.Run, d.State)
+		return f.withHint("to see who can decide: penstock why %s\nto use another credential: penstock %s %s %s --credential FILE", d.Run, decisionCommandName(d.Decision), d.Run, d.State)
 	case exitFailed:
 		return f.withHint("penstock why %s", d.Run)
 	}
@@ -342,9 +345,9 @@ func (a *app) printDecisionResult(ctx context.Context, d events.Decide, answer e
 		}
 		return a.printJSON(out)
 	}
-	fmt.Fprintf(a.stdout, "%s %s of %s (record %d)\n", colorize(a.stdout, d.Decision, oneLine(describeSubmittedDecision(d))), oneLine(d.State), oneLine(d.Run), answer.Record)
+	fmt.Fprintf(a.stdout, "%s %s in run %s (record %d)\n", colorize(a.stdout, d.Decision, oneLine(describeSubmittedDecision(d))), oneLine(d.State), oneLine(d.Run), answer.Record)
 	if err != nil {
-		a.printNote("penstock why %s shows what is still missing", d.Run)
+		a.printNote("run penstock why %s to see what is still missing", d.Run)
 		return nil
 	}
 	for _, r := range why.Waiting {
@@ -354,10 +357,10 @@ func (a *app) printDecisionResult(ctx context.Context, d events.Decide, answer e
 		}
 	}
 	if why.Run.Status == "done" {
-		fmt.Fprintf(a.stdout, "the approval is closed, and the run has ended: %s\n", oneLine(why.Run.Outcome))
+		fmt.Fprintf(a.stdout, "approval closed; the run has ended: %s\n", oneLine(why.Run.Outcome))
 		return nil
 	}
-	fmt.Fprintf(a.stdout, "the approval is closed; the run is in %s\n", oneLine(why.Run.State))
+	fmt.Fprintf(a.stdout, "approval closed; the run is now in state %s\n", oneLine(why.Run.State))
 	return nil
 }
 
@@ -393,7 +396,7 @@ func (a *app) selectPendingRun(ctx context.Context, verb string) (string, error)
 	switch {
 	case len(mine) == 0:
 		return "", (&failure{exitCode: exitNotFound, code: events.CodeNotFound,
-			message: fmt.Sprintf("no approval waits for %s", me)}).withHint("what waits for others: penstock runs --status waiting")
+			message: fmt.Sprintf("no approvals are waiting for %s", me)}).withHint("to list all waiting runs: penstock runs --status waiting")
 	case len(mine) == 1:
 		return mine[0].ID, nil
 	}
@@ -403,9 +406,9 @@ func (a *app) selectPendingRun(ctx context.Context, verb string) (string, error)
 	}
 	t.print(a.stderr, "")
 	if !a.interactive {
-		return "", usagef("%d approvals wait for %s; name the run", len(mine), me).withHint("penstock %s %s", verb, mine[0].ID)
+		return "", usagef("%d approvals are waiting for %s; specify a run", len(mine), me).withHint("penstock %s %s", verb, mine[0].ID)
 	}
-	i, err := a.promptForIndex(ctx, verb+" which", len(mine), "nothing was sent")
+	i, err := a.promptForIndex(ctx, verb+" which run", len(mine), "nothing was sent")
 	if err != nil {
 		return "", err
 	}

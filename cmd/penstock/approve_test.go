@@ -46,7 +46,7 @@ func TestApprove_ShowsIncomingCommits(t *testing.T) {
 	f.stubResults(events.VerbChanges, events.Changes{Changes: []events.ChangeView{{Environment: "production", Deployed: "8d1c0b2", Commit: "4f3f3a4", Total: 1, Complete: true,
 		Commits: []events.Commit{{Commit: "4f3f3a4", Subject: "Round \x1b[31mtotals", Author: "ana"}}}}})
 	got := runCLI(t, "approve", runID, "--yes")
-	for _, want := range []string{"4f3f3a4 instead of 8d1c0b2, 1 commit\n", "totals (ana)\n"} {
+	for _, want := range []string{"4f3f3a4 replaces 8d1c0b2, 1 commit\n", "totals (ana)\n"} {
 		if !strings.Contains(got.stderr, want) || strings.Contains(got.stderr, "\x1b[31m") {
 			t.Errorf("it does not say %q:\n%s", want, got.stderr)
 		}
@@ -94,9 +94,9 @@ func TestApprove_NoMatchingApproval(t *testing.T) {
 		want string
 	}{
 		{events.WhyView{Run: doneRun("failed")}, nil, exitFailed, "has ended (failed)"},
-		{running, nil, exitFailed, "waits for no approval; it is in build"},
-		{both, nil, exitUsage, "name one of: approve, judge"},
-		{both, []string{"nope"}, exitNotFound, `no approval in "nope", but in: approve, judge`},
+		{running, nil, exitFailed, "is not waiting for approval; it is in state build"},
+		{both, nil, exitUsage, "specify one of: approve, judge"},
+		{both, []string{"nope"}, exitNotFound, `no open approval in state "nope"; open approvals: approve, judge`},
 	} {
 		f.stubResults(events.VerbWhy, c.why)
 		got := runCLI(t, append([]string{"approve", runID}, c.args...)...)
@@ -116,12 +116,12 @@ func TestDecisionCommands_SendExpectedRequest(t *testing.T) {
 		want events.Decide
 		out  string
 	}{
-		{[]string{"approve", "k3f9", "--not-before", "2h", "--yes"}, events.Decide{Decision: events.Defer, NotBefore: now.Add(2 * time.Hour), Content: content}, "approved from "},
+		{[]string{"approve", "k3f9", "--not-before", "2h", "--yes"}, events.Decide{Decision: events.Defer, NotBefore: now.Add(2 * time.Hour), Content: content}, "approved, effective "},
 		{[]string{"approve", "k3f9", "--not-before", "2026-05-01T10:00:00+02:00", "-y"},
-			events.Decide{Decision: events.Defer, NotBefore: time.Date(2026, 5, 1, 8, 0, 0, 0, time.UTC), Content: content}, "approved from 2026-05-01 08:00:00Z on: approve"},
+			events.Decide{Decision: events.Defer, NotBefore: time.Date(2026, 5, 1, 8, 0, 0, 0, time.UTC), Content: content}, "approved, effective 2026-05-01 08:00:00Z: approve"},
 		{[]string{"request-changes", "k3f9", "-m", "not yet", "-y"}, events.Decide{Decision: events.RequestChanges, Comment: "not yet", Content: content}, "requested changes to approve"},
 		{[]string{"withdraw", "k3f9"}, events.Decide{Decision: events.Withdraw}, "withdrawn approve"},
-		{[]string{"delegate", "k3f9", "--to", "li", "-m", "away"}, events.Decide{Decision: events.Delegate, To: "li", Comment: "away"}, "left to li: approve"},
+		{[]string{"delegate", "k3f9", "--to", "li", "-m", "away"}, events.Decide{Decision: events.Delegate, To: "li", Comment: "away"}, "delegated to li: approve"},
 		{[]string{"escalate", "k3f9"}, events.Decide{Decision: events.Escalate}, "escalated approve"},
 	} {
 		f := newFakeEngine(t)

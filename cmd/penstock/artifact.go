@@ -17,21 +17,21 @@ func (a *app) artifactCommand() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "artifact DIGEST",
-		Short: "Download an artifact: a binary, an SBOM, a report",
-		Long: `Downloads an artifact by its digest and verifies it. It goes to stdout or to
---out. The digest must be whole: penstock get RUN -o json shows it, other output
-shortens it.`,
+		Short: "Download an artifact, such as a binary, SBOM or report",
+		Long: `Downloads an artifact by its digest, verifies it, and writes it to stdout or to
+--out. The full digest is required. Most output shortens digests; penstock get
+RUN -o json shows them in full.`,
 		Example: `  penstock artifact sha256:98a0d532ec12… --out shop
   penstock get k3f9 -o json | jq -r '.path[0].outputs.sbom' | xargs penstock artifact | jq .components`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			if out == "" && isTerminal(a.stdout) {
-				return usagef("artifact: stdout is a terminal, and the artifact may be binary").withHint("name a file with --out, or pipe it")
+				return usagef("artifact: cannot write to a terminal, because the artifact may be binary").withHint("specify a file with --out, or pipe the output")
 			}
 			if out == "" && a.output == "json" {
-				return usagef("artifact: -o json needs --out")
+				return usagef("artifact: -o json requires --out")
 			}
 			if events.ArtifactDigest(arg[0]) != arg[0] {
-				return usagef("artifact: %s is an image, and images are in their registries", arg[0]).withHint("docker pull %s", arg[0])
+				return usagef("artifact: %s is an image; pull it from its registry", arg[0]).withHint("docker pull %s", arg[0])
 			}
 			if err := checkNoOverwrite(out, force); err != nil {
 				return err
@@ -42,13 +42,13 @@ shortens it.`,
 			}
 			f := asFailure(cmd.Context(), err)
 			if f.exitCode == exitUsage {
-				f.hint = "penstock get RUN -o json shows whole digests"
+				f.hint = "run penstock get RUN -o json to see full digests"
 			}
 			return f
 		},
 	}
-	cmd.Flags().StringVar(&out, "out", "", "write it to `FILE`")
-	cmd.Flags().BoolVar(&force, "force", false, "overwrite the file")
+	cmd.Flags().StringVar(&out, "out", "", "write the artifact to `FILE`")
+	cmd.Flags().BoolVar(&force, "force", false, "overwrite an existing file")
 	cmd.AddCommand(a.markCommand(), a.unmarkCommand(), a.marksCommand())
 	return cmd
 }
@@ -98,7 +98,7 @@ func (a *app) copyArtifact(cmd *cobra.Command, digest string, to io.Writer) (siz
 		after = part.Next
 	}
 	if got := "sha256:" + hex.EncodeToString(h.Sum(nil)); got != digest {
-		return size, fmt.Errorf("artifact %s: the received data has the digest %s; it is damaged or was changed", digest, got)
+		return size, fmt.Errorf("artifact %s is corrupted or was modified: the received data has digest %s", digest, got)
 	}
 	return size, nil
 }

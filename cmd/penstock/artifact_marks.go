@@ -14,16 +14,16 @@ func (a *app) markCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "mark DIGEST --reason TEXT",
 		Short: "Mark an artifact as bad, so that it cannot be deployed",
-		Long: `Marks an artifact as bad. It then cannot enter the environments for which you
-have the permission environment.hold. Where it is live, it keeps running until
-you roll back. A mark does not block a restart or a run's own undo.
+		Long: `Marks an artifact as bad, which blocks it from the environments where you have
+the environment.hold permission. Where it is already live, it keeps running
+until you roll back. A mark does not block a restart or a run's own undo step.
 
-DIGEST is a digest, an image with its digest, or the shortened digest that
-penstock history shows.`,
+DIGEST is a digest, an image with its digest, or the short digest that penstock
+history shows.`,
 		Example: `  penstock artifact mark sha256:98a0d532ec12 --reason "corrupts orders"`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			if strings.TrimSpace(req.Reason) == "" {
-				return usagef("penstock artifact mark needs a reason").withHint("%s", cmd.UseLine())
+				return usagef("penstock artifact mark requires --reason").withHint("%s", cmd.UseLine())
 			}
 			req.ID, req.Artifact = newCommandID(), arg[0]
 			answer, err := a.sendRequest(cmd.Context(), events.VerbArtifactMark, req, nil)
@@ -42,8 +42,8 @@ func (a *app) unmarkCommand() *cobra.Command {
 	return withReasonFlag(&cobra.Command{
 		Use:   "unmark DIGEST",
 		Short: "Clear the mark on an artifact",
-		Long: `Clears the marks on an artifact, so that it can be deployed again. You need the
-permission environment.hold for the environments that a mark covers.`,
+		Long: `Clears the marks on an artifact so that it can be deployed again. This requires
+the environment.hold permission for the environments that a mark covers.`,
 		Example: `  penstock artifact unmark sha256:98a0d532ec12 --reason "the database was at fault"`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			req.ID, req.Artifact = newCommandID(), arg[0]
@@ -60,7 +60,7 @@ func (a *app) marksCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "marks",
 		Short:   "List the artifacts that are marked as bad",
-		Long:    `Lists the artifacts that are marked as bad, newest first, with the environments that they cannot enter.`,
+		Long:    `Lists the artifacts that are marked as bad, newest first, with the environments that they are blocked from.`,
 		Example: `  penstock artifact marks`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return fetchAndPrint(cmd.Context(), a, events.VerbArtifactMarks, nil, a.printMarks)

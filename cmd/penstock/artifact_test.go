@@ -34,7 +34,7 @@ func TestArtifact_DownloadsAndVerifiesDigest(t *testing.T) {
 	}
 	other := filepath.Join(t.TempDir(), "other")
 	got := runCLI(t, "artifact", "sha256:"+strings.Repeat("0", 64), "--out", other)
-	if got.code != exitFailed || !strings.Contains(got.stderr, "it is damaged or was changed") {
+	if got.code != exitFailed || !strings.Contains(got.stderr, "is corrupted or was modified") {
 		t.Errorf("exit %d, %s", got.code, got.stderr)
 	}
 	if _, err := os.Stat(other); err == nil {
@@ -45,7 +45,7 @@ func TestArtifact_DownloadsAndVerifiesDigest(t *testing.T) {
 		t.Errorf("an image: exit %d, %s", got.code, got.stderr)
 	}
 	f.stubError(events.VerbArtifact, events.CodeInvalid, "not a digest")
-	if got := runCLI(t, "artifact", digest[:19]); got.code != exitUsage || !strings.Contains(got.stderr, "hint: penstock get RUN -o json") {
+	if got := runCLI(t, "artifact", digest[:19]); got.code != exitUsage || !strings.Contains(got.stderr, "hint: run penstock get RUN -o json") {
 		t.Errorf("a shortened digest: exit %d, %s", got.code, got.stderr)
 	}
 }

@@ -20,9 +20,9 @@ func (a *app) auditShowCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "show RUN",
 		Short: "Show every record of a run: its cause, decisions and effects",
-		Long: `Shows the records of a run, oldest first. Each record is one transition: its cause,
-the rules that were evaluated with their inputs and results, and what happened.
--o json prints the records as they are stored, with their hashes.`,
+		Long: `Shows the records of a run, oldest first. Each record is one transition: its
+cause, the rules that were evaluated with their inputs and results, and its
+effects. -o json prints the records as stored, with their hashes.`,
 		Example: `  penstock audit show k3f9
   penstock audit show k3f9 -o json | jq '.records[].record.dec'`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
@@ -108,11 +108,11 @@ func describeRecordCause(r *record.Record) string {
 }
 
 func describeRuleEvaluation(d record.Decision) string {
-	result := "gave " + formatCompactValue(d.Value)
+	result := "returned " + formatCompactValue(d.Value)
 	if d.Error != "" {
 		result = "failed: " + d.Error
 	}
-	return joinWords(d.Of, d.Rule+":", strings.TrimSpace(d.Source), result, parenthesizeList("read ", sliceIfSet(formatKeyValues(d.Inputs))))
+	return joinWords(d.Of, d.Rule+":", strings.TrimSpace(d.Source), result, parenthesizeList("inputs: ", sliceIfSet(formatKeyValues(d.Inputs))))
 }
 
 func (a *app) auditVerifyCommand() *cobra.Command {
@@ -120,15 +120,16 @@ func (a *app) auditVerifyCommand() *cobra.Command {
 	var keys []string
 	c := &cobra.Command{
 		Use:   "verify [RUN|FILE]",
-		Short: "Verify that records are complete and that their rules give the same results",
-		Long: `The server replays the run from its records, checks their hash chain and evaluates
-every rule again with its recorded inputs. --all does this for every run,
-environment, event, concurrency key and schedule. It also checks that the audit log
-has no gaps and holds the same records as the store. The exit code is 1 if anything
-differs.
+		Short: "Verify that records are intact and replay to the same results",
+		Long: `The server replays the run from its records, checks their hash chain and
+reevaluates every rule with its recorded inputs. --all does this for every run,
+environment, event, concurrency key and schedule. It also checks that the audit
+log has no gaps and contains the same records as the store. The exit code is 1
+if anything differs.
 
-A FILE from penstock audit export is verified locally, without a server. Its name
-must contain a dot or a slash. The output lists what such evidence cannot prove.`,
+A FILE from penstock audit export is verified locally, without a server. Its
+name must contain a dot or a slash. The output lists what an export cannot
+prove.`,
 		Example: `  penstock audit verify k3f9
   penstock audit verify evidence-k3f9.zip --key "$(cat penstock.pub)"
   penstock audit verify --all`,
@@ -172,14 +173,14 @@ func (a *app) verifyAll(ctx context.Context) error {
 		return err
 	}
 	if !r.All {
-		return &failure{exitCode: exitFailed, code: "not_supported", message: "the server is older than this command and does not support --all; use the same version of penstock as the server"}
+		return &failure{exitCode: exitFailed, code: "not_supported", message: "the server is too old to support --all; use the same version of penstock as the server"}
 	}
 	return a.printAuditVerification(r)
 }
 
 func (a *app) printAuditVerification(r events.AuditReport) error {
 	if err := printResult(a, r, func(events.AuditReport) {
-		a.printVerdict(r.OK, fmt.Sprintf("%s of %s, %s evaluated again; %s of the audit log", formatCount(r.Records, "record"),
+		a.printVerdict(r.OK, fmt.Sprintf("%s in %s, %s replayed; %s in the audit log", formatCount(r.Records, "record"),
 			formatCount(r.Aggregates, "aggregate"), formatCount(r.Decisions, "rule"), formatCount(r.Messages, "message")), r.OtherCore, r.Problems)
 		for _, k := range r.Known {
 			fmt.Fprintf(a.stdout, "  known: %s\n", oneLine(k))
@@ -187,17 +188,17 @@ func (a *app) printAuditVerification(r events.AuditReport) error {
 	}); err != nil {
 		return err
 	}
-	return verificationError(r.OK, "the record", r.Problems)
+	return verificationError(r.OK, "the stored history", r.Problems)
 }
 
 func (a *app) printRunVerification(v events.Verification) error {
 	if err := printResult(a, v, func(events.Verification) {
-		a.printVerdict(v.OK, fmt.Sprintf("%s: %s, %s evaluated again, head %s", v.Run, formatCount(v.Records, "record"),
+		a.printVerdict(v.OK, fmt.Sprintf("%s: %s, %s replayed, head %s", v.Run, formatCount(v.Records, "record"),
 			formatCount(v.Decisions, "rule"), shortDigest("sha256:"+v.Head)), v.OtherCore, v.Problems)
 	}); err != nil {
 		return err
 	}
-	return verificationError(v.OK, "the record of run "+v.Run, v.Problems)
+	return verificationError(v.OK, "the history of run "+v.Run, v.Problems)
 }
 
 // printVerdict prints the result of a verification. otherCore is the number of
@@ -209,7 +210,7 @@ func (a *app) printVerdict(ok bool, summary string, otherCore int, problems []st
 	}
 	fmt.Fprintf(a.stdout, "%s  %s\n", verdict, oneLine(summary))
 	if otherCore > 0 {
-		fmt.Fprintf(a.stdout, "  %s written by another version of Penstock, whose decisions or texts differ from this version; this is not a problem\n", formatCount(otherCore, "record"))
+		fmt.Fprintf(a.stdout, "  %s written by another version of Penstock, whose decisions or messages differ from this version's; this is not an error\n", formatCount(otherCore, "record"))
 	}
 	for _, p := range problems {
 		fmt.Fprintf(a.stdout, "  %s\n", oneLine(p))

@@ -14,13 +14,13 @@ func (a *app) auditDefinitionsCommand() *cobra.Command {
 	var from, to string
 	c := &cobra.Command{
 		Use:   "definitions [KIND[/NAME]]",
-		Short: "Show changes of definitions, their authors, and what they weakened",
-		Long: `Shows every change of definitions, oldest first: when it took effect, who made it,
-its source, the digests before and after, and what it means. "! weaker" marks changes
-that weaken a safeguard, as in penstock diff. penstock show KIND/NAME@DIGEST prints
-an earlier version of a definition.
+		Short: "Show definition changes, their authors, and what they weakened",
+		Long: `Shows every definition change, oldest first: when it took effect, who made it,
+its source, the digests before and after, and its effects. "! weaker" marks
+changes that weaken a safeguard, as in penstock diff. To print an earlier
+version of a definition, run penstock show KIND/NAME@DIGEST.
 
-Days are in UTC. The period includes the day of --to.`,
+Dates are in UTC. The period includes the --to date.`,
 		Example: `  penstock audit definitions --weaker --from 2026-10-01 --to 2026-12-31
   penstock audit definitions Environment/production
   penstock audit definitions Roles -o json`,
@@ -32,14 +32,14 @@ Days are in UTC. The period includes the day of --to.`,
 			if len(arg) > 0 {
 				kind, name, _ := strings.Cut(arg[0], "/")
 				if q.Kind, q.Name = canonicalKind(kind), name; q.Kind == "" {
-					return usagef("there is no kind %q; the kinds are %s", kind, strings.Join(workflows.Kinds(), ", "))
+					return usagef("unknown kind %q; valid kinds are %s", kind, strings.Join(workflows.Kinds(), ", "))
 				}
 			}
 			return a.runAuditDefinitions(cmd, q)
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&q.By, "by", "", "only changes that `NAME` applied or wrote")
+	f.StringVar(&q.By, "by", "", "only changes that `NAME` applied or authored")
 	f.BoolVar(&q.Weaker, "weaker", false, "only changes that weaken something")
 	addPeriodFlags(f, &from, &to)
 	return c
@@ -80,11 +80,11 @@ func (a *app) printDefinitionLog(changes []events.DefinitionChange) {
 			by = prefixIfSet("from ", c.Source)
 		}
 		if c.Commit != "" {
-			by = joinWords(by, "at", shortCommit(c.Commit), prefixIfSet("of ", c.Author))
+			by = joinWords(by, "at", shortCommit(c.Commit), prefixIfSet("authored by ", c.Author))
 		}
 		fmt.Fprintf(a.stdout, "%s  %s\n", formatTime(c.Time), oneLine(by))
 		for _, d := range c.Definitions {
-			fmt.Fprintf(a.stdout, "        %s\n", oneLine(joinWords(d.Change, d.Kind+"/"+d.Name, shortDigest(d.Digest), prefixIfSet("before ", shortDigest(d.Before)))))
+			fmt.Fprintf(a.stdout, "        %s\n", oneLine(joinWords(d.Change, d.Kind+"/"+d.Name, shortDigest(d.Digest), prefixIfSet("was ", shortDigest(d.Before)))))
 		}
 		for _, m := range c.Meaning {
 			color := ""

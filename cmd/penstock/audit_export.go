@@ -20,10 +20,11 @@ func (a *app) auditExportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export RUN",
 		Short: "Export a run as an archive that can be verified without the server",
-		Long: `Writes everything about a run to one file: its records and those of its child runs,
-the definitions and roles in force, test and scan reports, and a readable
-summary.html. penstock audit verify FILE checks the file on any machine. Exporting
-requires the permission run.read on all workflows and is noted in the audit log.`,
+		Long: `Exports a run to one file: its records and those of its child runs, the
+definitions and roles that were active, test and scan reports, and a readable
+summary.html. Run penstock audit verify FILE to check the file on any machine.
+Exporting requires the run.read permission on all workflows and is recorded in
+the audit log.`,
 		Example: `  penstock audit export k3f9
   penstock audit export k3f9 --out release-1.2.zip && penstock audit verify release-1.2.zip`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
@@ -63,11 +64,11 @@ func (a *app) verifyArchive(path string, keys []string) error {
 		return err
 	}
 	if len(p) > maxArchiveBytes {
-		return &failure{exitCode: exitFailed, code: events.CodeInvalid, message: fmt.Sprintf("%s is larger than %d bytes, the maximum for evidence", path, maxArchiveBytes)}
+		return &failure{exitCode: exitFailed, code: events.CodeInvalid, message: fmt.Sprintf("%s exceeds the evidence archive limit of %d bytes", path, maxArchiveBytes)}
 	}
 	r, err := evidence.Verify(p, keys...)
 	if err != nil {
-		return &failure{exitCode: exitFailed, code: events.CodeInvalid, message: fmt.Sprintf("%s cannot be verified: %v", path, err)}
+		return &failure{exitCode: exitFailed, code: events.CodeInvalid, message: fmt.Sprintf("cannot verify %s: %v", path, err)}
 	}
 	if err := printResult(a, r, func(*evidence.Report) { a.printEvidence(filepath.Base(path), r) }); err != nil {
 		return err
@@ -76,7 +77,7 @@ func (a *app) verifyArchive(path string, keys []string) error {
 }
 
 func (a *app) printEvidence(name string, r *evidence.Report) {
-	a.printVerdict(r.OK, fmt.Sprintf("%s: evidence of run %s, made %s for %s", name, r.Run, formatTime(r.At), r.By), 0, nil)
+	a.printVerdict(r.OK, fmt.Sprintf("%s: evidence for run %s, exported %s by %s", name, r.Run, formatTime(r.At), r.By), 0, nil)
 	list := func(title string, lines []string) {
 		if len(lines) > 0 {
 			fmt.Fprintf(a.stdout, "\n%s\n", title)

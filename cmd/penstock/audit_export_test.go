@@ -31,11 +31,11 @@ func TestAuditExport_VerifiesOffline(t *testing.T) {
 	if got := runCLI(t, "audit", "export", "k3", "--out", file); got.code != 0 {
 		t.Fatalf("exit %d: %s", got.code, got.stderr)
 	}
-	if got := runCLI(t, "audit", "export", "k3", "--out", file); got.code != exitUsage || !strings.Contains(got.stderr, "it is there already") {
+	if got := runCLI(t, "audit", "export", "k3", "--out", file); got.code != exitUsage || !strings.Contains(got.stderr, "file already exists") {
 		t.Errorf("a second time: exit %d: %s", got.code, got.stderr)
 	}
 	t.Setenv("PENSTOCK_CREDENTIAL", filepath.Join(t.TempDir(), "none.json")) // verification must not need a server
-	if got := runCLI(t, "audit", "verify", file); got.code != 0 || !strings.Contains(got.out, "verified  e.zip: evidence of run k3f9") || !strings.Contains(got.out, "Not proven:") {
+	if got := runCLI(t, "audit", "verify", file); got.code != 0 || !strings.Contains(got.out, "verified  e.zip: evidence for run k3f9") || !strings.Contains(got.out, "Not proven:") {
 		t.Errorf("exit %d: %s%s", got.code, got.out, got.stderr)
 	}
 	archive[len(archive)/2] ^= 1

@@ -14,15 +14,16 @@ func (a *app) auditLogCommand() *cobra.Command {
 	var from, to string
 	c := &cobra.Command{
 		Use:   "log",
-		Short: "Show administrative actions and refused commands",
-		Long: `Shows what people did outside of runs, oldest first: holds of environments and
-their release, freed locks, break-glass access, credentials created and revoked,
-definitions applied, backups, reads of the audit log (once a day), refused commands,
-and partitions resumed after a loss.
+		Short: "Show administrative actions and rejected commands",
+		Long: `Shows user actions outside of runs, oldest first: environment holds and their
+release, unlocks, emergency overrides, credentials created and revoked,
+definitions applied, backups, audit log reads (once a day), rejected commands,
+and partitions resumed after data loss.
 
---kind takes the word after the time, or its first or last part: hold, auth,
-definition.apply. --environment shows commands to the environment and changes of its
-definition. Days are in UTC. The period includes the day of --to.`,
+--kind matches the entry type shown after the time, or its first or last part:
+hold, auth, definition.apply. --environment shows commands for the environment
+and changes to its definition. Dates are in UTC. The period includes the --to
+date.`,
 		Example: `  penstock audit log --environment production --from 2026-12-18
   penstock audit log --kind backup
   penstock audit log -o json | jq '.entries[] | select(.code == "denied")'`,
@@ -53,7 +54,7 @@ definition. Days are in UTC. The period includes the day of --to.`,
 	}
 	f := c.Flags()
 	f.StringVarP(&q.Environment, "environment", "e", "", "only entries about this `ENVIRONMENT`")
-	f.StringVar(&q.By, "by", "", "only actions of `NAME`")
+	f.StringVar(&q.By, "by", "", "only actions by `NAME`")
 	f.StringVar(&q.Kind, "kind", "", "only entries of this `KIND`, such as hold or auth")
 	addPeriodFlags(f, &from, &to)
 	return c
@@ -68,7 +69,7 @@ func addPeriodFlags(f *pflag.FlagSet, from, to *string) {
 // formatAuditEntry formats an audit log entry as one line.
 func formatAuditEntry(e events.AuditEntry) string {
 	if e.Partition != nil {
-		return joinWords(fmt.Sprintf("partition %d resumed", *e.Partition), prefixIfSet("by ", e.By), "–", e.Reason, prefixIfSet("it had stopped: ", e.What))
+		return joinWords(fmt.Sprintf("partition %d resumed", *e.Partition), prefixIfSet("by ", e.By), "–", e.Reason, prefixIfSet("stop reason: ", e.What))
 	}
 	more := ""
 	if e.Count > 1 {

@@ -29,18 +29,20 @@ func (a *app) auditReportCommand() *cobra.Command {
 	var o reportOptions
 	c := &cobra.Command{
 		Use:   "report",
-		Short: "List changes of environments in a period, with approvals, tests and rules",
-		Long: `Lists the changes of one or all environments by start time: deployments, rollbacks,
-other tasks in the environment, holds and freed locks. Each change has its commit and
-authors, who started it, who approved it with which roles, tests, gates, rules and
-break-glass access. Without --environment, the list includes tasks that must not run
-twice and name no environment. Runs that ended long ago are read from the audit log.
+		Short: "List environment changes in a period, with approvals, tests and rules",
+		Long: `Lists the changes to one or all environments by start time: deployments,
+rollbacks, other tasks in the environment, holds and unlocks. Each change shows
+its commit and authors, who started it, who approved it and in which roles,
+tests, gates, rules and emergency overrides. Without --environment, the list
+also includes tasks that must not run twice and have no environment. Runs that
+ended long ago are read from the audit log.
 
-Days are in UTC, and the period includes the day of --to. A time with a zone works
-too. --sample picks random changes; the same --seed and period pick the same ones.
+Dates are in UTC, and the period includes the --to date. A timestamp with a time
+zone also works. --sample picks random changes; the same --seed and period
+always pick the same ones.
 
--o csv is for spreadsheets: text that looks like a formula starts with '. Excel needs
---bom to read names that are not plain ASCII.`,
+-o csv is for spreadsheets: text that looks like a formula is prefixed with '.
+Excel needs --bom to read non-ASCII names.`,
 		Example: `  penstock audit report --environment production --from 2026-10-01 --to 2026-12-31
   penstock audit report --environment production --from 2026-10-01 --to 2026-12-31 -o csv > changes.csv
   penstock audit report --environment production --from 2026-10-01 --to 2026-12-31 --sample 25 --seed 7`,
@@ -50,11 +52,11 @@ too. --sample picks random changes; the same --seed and period pick the same one
 		},
 	}
 	f := c.Flags()
-	f.StringVarP(&o.environment, "environment", "e", "", "only changes of this `ENVIRONMENT`")
+	f.StringVarP(&o.environment, "environment", "e", "", "only changes to this `ENVIRONMENT`")
 	addPeriodFlags(f, &o.from, &o.to)
-	f.BoolVar(&o.breakGlassOnly, "glass", false, "only changes with break-glass access")
-	f.IntVar(&o.sample, "sample", 0, "pick `N` random changes of runs")
-	f.Int64Var(&o.seed, "seed", 0, "`NUMBER` that determines the sample")
+	f.BoolVar(&o.breakGlassOnly, "glass", false, "only changes with an emergency override")
+	f.IntVar(&o.sample, "sample", 0, "pick `N` random changes made by runs")
+	f.Int64Var(&o.seed, "seed", 0, "seed `NUMBER` for --sample")
 	f.BoolVar(&o.bom, "bom", false, "start CSV with a byte order mark, for Excel")
 	return c
 }
@@ -65,7 +67,7 @@ func (a *app) runAuditReport(cmd *cobra.Command, o reportOptions) error {
 		return usagef("%v", err)
 	}
 	if o.sample < 0 {
-		return usagef("--sample needs a number of changes, 1 or more")
+		return usagef("--sample must be at least 1")
 	}
 	if o.sample > 0 && !cmd.Flag("seed").Changed {
 		o.seed = rand.Int64N(1_000_000)
@@ -104,7 +106,7 @@ func (a *app) runAuditReport(cmd *cobra.Command, o reportOptions) error {
 		}
 	}
 	if hidden > 0 {
-		a.printNote("%s omitted: you have no permission to read their runs", formatCount(hidden, "change"))
+		a.printNote("%s omitted: you do not have permission to read their runs", formatCount(hidden, "change"))
 	}
 	return out.flush()
 }
@@ -198,7 +200,7 @@ func (l *tableChangeWriter) flush() error {
 		l.app.printNote("no changes in this period")
 		return nil
 	}
-	l.t.header = []string{"TIME", "ENVIRONMENT", "WHAT", "RUN", "COMMIT", "AUTHORS", "STARTED BY", "APPROVED BY", "TESTS", "RESULT", "NOTE"}
+	l.t.header = []string{"TIME", "ENVIRONMENT", "CHANGE", "RUN", "COMMIT", "AUTHORS", "STARTED BY", "APPROVED BY", "TESTS", "RESULT", "NOTE"}
 	l.t.print(l.app.stdout, "")
 	return nil
 }
@@ -267,17 +269,17 @@ func formatChangeNotes(c events.Change) string {
 		if g.ReviewedBy != "" {
 			review = fmt.Sprintf(" (reviewed by %s: %s)", g.ReviewedBy, g.Comment)
 		}
-		notes = append(notes, fmt.Sprintf("%s used break-glass access: %s%s", g.By, g.Reason, review))
+		notes = append(notes, fmt.Sprintf("emergency override by %s: %s%s", g.By, g.Reason, review))
 	}
 	if slices.ContainsFunc(c.Approvals, func(d events.DecisionView) bool { return d.Kept }) {
-		notes = append(notes, "kept the approvals of the live deployment")
+		notes = append(notes, "reused the approvals of the live deployment")
 	}
 	for _, d := range c.Objections {
 		notes = append(notes, joinWords(d.By+" "+d.Decision, quoteIfSet(d.Comment)))
 	}
 	for _, r := range c.Rules {
 		if !r.Held {
-			notes = append(notes, fmt.Sprintf("%s, %s, not met", r.Of, r.Name))
+			notes = append(notes, fmt.Sprintf("%s, %s, failed", r.Of, r.Name))
 		}
 	}
 	if c.Again != nil {

@@ -136,7 +136,7 @@ func TestDefinitionHistory_ShowAndAudit(t *testing.T) {
 	if q := lastRequest[events.ReadDefinitionLog](f, events.VerbAuditDefinitions); q.Kind != "Roles" || q.Name != "people" || !q.Weaker || q.After != 4 {
 		t.Errorf("asked %+v", q)
 	}
-	if got := runCLI(t, "audit", "definitions", "people"); got.code != exitUsage || !strings.Contains(got.stderr, `no kind "people"`) {
+	if got := runCLI(t, "audit", "definitions", "people"); got.code != exitUsage || !strings.Contains(got.stderr, `unknown kind "people"`) {
 		t.Errorf("%d %s", got.code, got.stderr)
 	}
 }

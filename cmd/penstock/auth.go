@@ -18,25 +18,25 @@ import (
 
 // principalKinds lists the credential kinds with their help descriptions.
 var principalKinds = []struct{ kind, description string }{
-	{bus.KindUser, "a person or bot: starts runs, decides, follows events, as its roles allow"},
-	{bus.KindWorker, "a worker process: does tasks of its pool"},
-	{bus.KindPublisher, "a service: publishes events of its own source and nothing else"},
-	{bus.KindClient, "a program or a web page: reads feature flags and nothing else"},
-	{bus.KindAdmin, "an administrator: may do everything, also make credentials"},
+	{bus.KindUser, "a person or bot that starts runs, approves and follows events, as its roles allow"},
+	{bus.KindWorker, "a worker process that runs the tasks of its pool"},
+	{bus.KindPublisher, "a service that can only publish events from its own source"},
+	{bus.KindClient, "a program or web page that can only read feature flags"},
+	{bus.KindAdmin, "an administrator with full access, including managing credentials"},
 }
 
 func (a *app) authCommand() *cobra.Command {
 	sub := []*cobra.Command{a.authListCommand("", "List all credentials")}
 	for _, k := range principalKinds {
 		c := newParentCommand(k.kind, "Credentials for "+k.description,
-			a.authAddCommand(k.kind), a.authRenewCommand(k.kind), a.authListCommand(k.kind, "List the credentials of "+k.kind+"s"), a.authRevokeCommand(k.kind))
+			a.authAddCommand(k.kind), a.authRenewCommand(k.kind), a.authListCommand(k.kind, "List "+k.kind+" credentials"), a.authRevokeCommand(k.kind))
 		sub = append(sub, c)
 	}
 	sub = append(sub, a.authSessionCommand())
-	c := newParentCommand("auth", "Make, renew, list and revoke credentials", sub...)
-	c.Long = `Makes, renews, lists and revokes credentials. Only an administrator can: the server
-writes the first one's credential into its data directory. What a user may do
-is said by the Roles definitions, under the name that the credential is for.`
+	c := newParentCommand("auth", "Create, renew, list and revoke credentials", sub...)
+	c.Long = `Creates, renews, lists and revokes credentials. This requires an administrator's
+credential; the server writes the first one to its data directory. Roles
+definitions grant permissions to the name on a user's credential.`
 	return c
 }
 
@@ -47,11 +47,12 @@ func (a *app) authAddCommand(kind string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add NAME",
 		Short: "Create a credential",
-		Long: `Makes a credential for NAME and writes it to --out, readable only by you, or to
-stdout. It is shown once; the server keeps no copy of its secret.
+		Long: `Creates a credential for NAME and writes it to --out, readable only by you, or
+to stdout. It is shown only once; the server does not store the secret.
 
-A name that was somebody else's is refused: who has it could speak as that
-person. --force gives it all the same, for the person who had it.`,
+A name that was used before is rejected, because its new holder could
+impersonate the previous one. Use --force to reissue the name to the same
+person.`,
 		Example: fmt.Sprintf(`  penstock auth %s add NAME --out NAME.json
   penstock auth %s add NAME > NAME.json`, kind, kind),
 		RunE: func(cmd *cobra.Command, arg []string) error {
@@ -69,26 +70,26 @@ person. --force gives it all the same, for the person who had it.`,
 					return err
 				}
 				if cred.Expires.IsZero() && expires != "" && !life.Endless {
-					return (&failure{exitCode: exitFailed, code: "failed", message: "this server is older than the command and cannot create credentials that expire"}).
-						withHint("penstock auth %s revoke %s revokes the new credential", kind, shellQuote(arg[0]))
+					return (&failure{exitCode: exitFailed, code: "failed", message: "the server is too old to create credentials that expire"}).
+						withHint("to revoke the new credential: penstock auth %s revoke %s", kind, shellQuote(arg[0]))
 				}
 				if err := a.writeCredential(&cred, out); err != nil || kind != bus.KindUser {
 					return err
 				}
 				var known events.Principals
 				if _, err := a.sendRequest(cmd.Context(), events.VerbAuthList, nil, &known); err == nil && len(known.Roles[cred.Name]) == 0 {
-					a.printNote("hint: no role names %s yet, so it has no permission; a file of the kind Roles gives it one", cred.Name)
+					a.printNote("hint: %s has no role yet, and so no permissions; add the user to a Roles definition", cred.Name)
 				}
 				return nil
 			})
 		},
 	}
-	out.addFlags(cmd, "replace FILE when it is there, and give a name that was somebody else's")
+	out.addFlags(cmd, "overwrite an existing FILE, and allow a name that was used before")
 	if kind == bus.KindWorker {
 		cmd.Flags().StringVar(&pool, "pool", "", "`POOL` the worker belongs to (default \""+events.DefaultPool+"\")")
 	}
 	if kind == bus.KindClient {
-		cmd.Flags().StringSliceVar(&environments, "environment", nil, "only flags of these `ENVIRONMENTS`, separated by commas; * stands for any text")
+		cmd.Flags().StringSliceVar(&environments, "environment", nil, "only flags of these `ENVIRONMENTS`, separated by commas; * is a wildcard")
 		cmd.Example += "\n  penstock auth client add web --environment production --token"
 	}
 	if kind != bus.KindAdmin {
@@ -104,11 +105,11 @@ func (a *app) authRenewCommand(kind string) *cobra.Command {
 	request := events.RenewPrincipal{Kind: kind}
 	cmd := &cobra.Command{
 		Use:   "renew NAME",
-		Short: "Replace the secret of a credential, or extend it",
-		Long: fmt.Sprintf(`Gives the credential of NAME a new secret. Where --out names the file of the
-credential, only the secret in it is replaced. Whoever has the former secret can
-go on with it for %s, or until it ends; penstock auth %s revoke NAME --old
-ends it at once.`, workflows.Duration(events.SecretOverlap), kind),
+		Short: "Rotate a credential's secret or extend its expiry",
+		Long: fmt.Sprintf(`Generates a new secret for the credential of NAME. If --out is the existing
+credential file, only its secret is replaced. The old secret stays valid for %s
+or until it expires; to revoke it immediately, run
+penstock auth %s revoke NAME --old.`, workflows.Duration(events.SecretOverlap), kind),
 		Example: "  penstock auth " + kind + " renew NAME --out NAME.json",
 		RunE: func(cmd *cobra.Command, arg []string) (err error) {
 			if request.Lifetime, err = parseLifetime(expires); err != nil {
@@ -133,16 +134,16 @@ ends it at once.`, workflows.Duration(events.SecretOverlap), kind),
 				if err := a.writeCredential(&cred, out); err != nil || request.SameSecret {
 					return err
 				}
-				a.printNote("the former secret works for another %s, unless it expires earlier; to revoke it now: penstock auth %s revoke %s --old",
+				a.printNote("the old secret stays valid for %s unless it expires first; to revoke it now: penstock auth %s revoke %s --old",
 					workflows.Duration(events.SecretOverlap), kind, shellQuote(arg[0]))
 				return nil
 			})
 		},
 	}
-	out.addFlags(cmd, "replace FILE when it is something else than this credential")
+	out.addFlags(cmd, "overwrite FILE even if it does not contain this credential")
 	if kind != bus.KindAdmin {
 		cmd.Flags().StringVar(&expires, "expires", "", "expiry `TIME`: 14d from now, the end of 2026-12-31, or never (default: the same period as before)")
-		cmd.Flags().BoolVar(&request.SameSecret, "same-secret", false, "keep the secret, change only the expiry")
+		cmd.Flags().BoolVar(&request.SameSecret, "same-secret", false, "keep the secret and change only the expiry")
 		cmd.Example += "\n  penstock auth " + kind + " renew NAME --same-secret --expires 30d"
 	}
 	return cmd
@@ -166,7 +167,7 @@ func parseLifetime(s string) (l events.Lifetime, err error) {
 	}
 	d, err := workflows.ParseDuration(s)
 	if err != nil || d <= 0 {
-		return l, usagef("--expires %q is neither a duration such as 14d, nor a day such as 2026-12-31, nor never", s)
+		return l, usagef("invalid --expires %q: use a duration such as 14d, a date such as 2026-12-31, or never", s)
 	}
 	return events.Lifetime{Lasts: d.D().Milliseconds()}, nil
 }
@@ -176,7 +177,7 @@ func describeExpiry(c *bus.Credential) string {
 	if c.Expires.IsZero() {
 		return "does not expire"
 	}
-	return "ends on " + formatTime(c.Expires)
+	return "expires on " + formatTime(c.Expires)
 }
 
 // credentialOutput specifies where and how to write a new credential.
@@ -209,7 +210,7 @@ func (a *app) writeCredential(cred *bus.Credential, out credentialOutput) (err e
 		err = cred.Write(out.file)
 	}
 	if err != nil {
-		return &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf("the credential of %s %s was created but not written: %s", cred.Kind, cred.Name, err),
+		return &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf("created the credential of %s %s but cannot write it: %s", cred.Kind, cred.Name, err),
 			hint: fmt.Sprintf("penstock auth %s renew %s --out FILE", cred.Kind, cred.Name)}
 	}
 	a.printNote("wrote the credential of %s %s to %s; it %s", cred.Kind, cred.Name, out.file, describeExpiry(cred))
@@ -223,7 +224,7 @@ func checkNoOverwrite(path string, force bool) error {
 		return nil
 	}
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		return usagef("--out %s: it is there already", path).withHint("--force replaces it")
+		return usagef("--out %s: file already exists", path).withHint("use --force to overwrite it")
 	}
 	return nil
 }
@@ -250,10 +251,10 @@ func (a *app) authListCommand(kind, text string) *cobra.Command {
 
 func (a *app) printPrincipals(list events.Principals) {
 	if len(list.Principals) == 0 {
-		a.printNote("none")
+		a.printNote("no credentials found")
 		return
 	}
-	t := table{header: []string{"KIND", "NAME", "POOL", "AGE", "ENDS", "USED", "ROLES"}}
+	t := table{header: []string{"KIND", "NAME", "POOL", "AGE", "EXPIRES", "LAST USED", "ROLES"}}
 	for _, p := range list.Principals {
 		ends, used, roles := "never", "never", "-"
 		if !p.ExpiresAt.IsZero() {
@@ -276,14 +277,14 @@ func (a *app) authRevokeCommand(kind string) *cobra.Command {
 		Use:   "revoke NAME",
 		Short: "Revoke a credential immediately",
 		Example: fmt.Sprintf(`  penstock auth %s revoke NAME
-  penstock auth %s revoke NAME --old        # only the secrets that a renewal has replaced`, kind, kind),
+  penstock auth %s revoke NAME --old        # only secrets replaced by a renewal`, kind, kind),
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			return a.asAdmin(cmd, func() error {
 				if old {
 					if _, err := a.sendRequest(cmd.Context(), events.VerbAuthRenew, events.RenewPrincipal{Kind: kind, Name: arg[0], EndOld: true}, nil); err != nil {
 						return err
 					}
-					a.printNote("%s %s works with its newest secret only", kind, arg[0])
+					a.printNote("revoked the old secrets of %s %s; only the newest secret is valid", kind, arg[0])
 					return nil
 				}
 				request := events.RevokePrincipal{Kind: kind, Name: arg[0]}
@@ -299,7 +300,7 @@ func (a *app) authRevokeCommand(kind string) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&old, "old", false, "revoke only secrets that a renewal has replaced")
+	cmd.Flags().BoolVar(&old, "old", false, "revoke only secrets that were replaced by a renewal")
 	return cmd
 }
 
@@ -312,8 +313,8 @@ func (a *app) asAdmin(cmd *cobra.Command, fn func() error) error {
 	}
 	if cred.Kind != bus.KindAdmin {
 		return (&failure{exitCode: exitDenied, code: events.CodeDenied,
-			message: fmt.Sprintf("%s needs an administrator's credential, and %s %q is not one", cmd.CommandPath(), cred.Kind, cred.Name)}).
-			withHint("the credential is %s (from %s)\nthe server's own is admin.json in its data directory: --data DIR", from.path, from.source)
+			message: fmt.Sprintf("%s requires an administrator's credential, but you are %s %q", cmd.CommandPath(), cred.Kind, cred.Name)}).
+			withHint("using credential %s (from %s)\nto use admin.json in the server's data directory: --data DIR", from.path, from.source)
 	}
 	return fn()
 }

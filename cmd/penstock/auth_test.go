@@ -37,7 +37,7 @@ func TestAuthAdd_ParsesExpiry(t *testing.T) {
 	f.stubResults(events.VerbAuthAdd, bus.Credential{URL: f.url, Kind: bus.KindUser, Name: "kim"}) // like an older server without expiry support
 	for role, hinted := range map[string]bool{"": true, "lead": false} {
 		f.stubResults(events.VerbAuthList, events.Principals{Roles: map[string][]string{"kim": strings.Fields(role)}})
-		if got := runCLI(t, "auth", "user", "add", "kim"); got.code != exitOK || strings.Contains(got.stderr, "no role names kim") != hinted {
+		if got := runCLI(t, "auth", "user", "add", "kim"); got.code != exitOK || strings.Contains(got.stderr, "kim has no role") != hinted {
 			t.Errorf("with the role %q: exit %d, %s", role, got.code, got.stderr)
 		}
 	}
@@ -57,7 +57,7 @@ func TestAuthRenew_ReplacesOnlySecret(t *testing.T) {
 	f.stubResults(events.VerbAuthRenew, bus.Credential{URL: f.url, Kind: bus.KindUser, Name: "kim", Token: "new", Expires: now.Add(time.Hour)})
 	args := []string{"auth", "user", "renew", "kim", "--out", file}
 	got := runCLI(t, args...)
-	if got.code != exitOK || !strings.Contains(got.stderr, "works for another 7d") || !strings.Contains(got.stderr, "penstock auth user revoke kim --old") {
+	if got.code != exitOK || !strings.Contains(got.stderr, "stays valid for 7d") || !strings.Contains(got.stderr, "penstock auth user revoke kim --old") {
 		t.Errorf("exit %d: %s", got.code, got.stderr)
 	}
 	c, err := bus.ReadCredential(file)
@@ -100,7 +100,7 @@ func TestCredentialExpiry_WarnsOncePerDay(t *testing.T) {
 		if strings.Contains(out.String(), "penstock auth") {
 			t.Errorf("the output has the warning: %s", &out)
 		}
-		return strings.Contains(stderr.String(), "your credential ends on 2026-03-04 17:00:00Z; an administrator renews it: penstock auth user renew marta")
+		return strings.Contains(stderr.String(), "your credential expires on 2026-03-04 17:00:00Z; ask an administrator to renew it: penstock auth user renew marta")
 	}
 	for _, c := range []struct {
 		what     string

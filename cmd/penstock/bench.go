@@ -34,23 +34,23 @@ func (a *app) benchCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure the performance of Penstock on this machine",
-		Long: `Measures the engine against a minimal loop that stores the same messages with
-the same durability and hands out the same tasks. Both run in turns, in this
-process and without a network, so the ratio shows the cost of the engine.
-docs/performance.md explains the figures.
+		Long: `Compares the engine with a baseline: a minimal loop that stores the same messages
+with the same durability and dispatches the same tasks. The two run alternately
+in this process, without a network, so the ratio shows the engine's overhead.
+docs/performance.md explains the results.
 
-  B1  task round trips per second, on disk before each answer
+  B1  task round trips per second, synced to disk before each response
   B2  the same, synced to disk at intervals
   B3  latency of one round trip on an idle system
 
-The others start their own processes:
+The other benchmarks start their own processes:
 
-  B4  many waiting runs: memory for each, and time to start one
-  B5  takeover after an engine is killed, and lost data
+  B4  many waiting runs: memory per run, and time to start one
+  B5  failover time and data loss after an engine is killed
   B6  speed of a run with a long history
   B7  cold start and idle memory of a server
-  B8  check of 1,000 workflow files, and 1,000 scenarios
-  B9  requests that fail while an application changes its version
+  B8  time to check 1,000 workflow files and run 1,000 scenarios
+  B9  failed requests during deployments
   B10 time until a rollback has moved all traffic, under load
   B11 history and rollback with 500 services and 10,000 runs`,
 		Example: `  penstock bench
@@ -74,14 +74,14 @@ The others start their own processes:
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&only, "only", "", "measure only these `IDS`, separated by commas (default: all)")
+	f.StringVar(&only, "only", "", "run only the benchmarks with these `IDS`, separated by commas (default: all)")
 	f.IntSliceVar(&o.InFlight, "inflight", []int{100, 1000}, "`NUMBERS` of runs in flight for B1 and B2")
 	f.Float64Var(&seconds, "seconds", 2, "seconds for each measurement, at most 60")
 	f.IntVar(&o.Runs, "runs", 100_000, "`NUMBER` of waiting runs for B4; a million need a few gigabytes of disk (B5: at most 10,000)")
-	f.Int64Var(&requests, "requests", 50_000, "`NUMBER` of requests for B9, 500 in a second")
-	f.IntVar(&o.Rounds, "rounds", 3, "number of measurements, three times as many for latency; shows medians")
+	f.Int64Var(&requests, "requests", 50_000, "`NUMBER` of requests for B9, at 500 per second")
+	f.IntVar(&o.Rounds, "rounds", 3, "number of measurements (three times as many for latency); medians are shown")
 	f.StringVar(&dir, "dir", "", "`DIR` on the disk to measure (default: the system's temporary directory)")
-	f.StringVar(&profile, "profile", "", "write a CPU profile of this process, both sides of B1 to B3, to this `FILE`")
+	f.StringVar(&profile, "profile", "", "write a CPU profile of this process (engine and baseline of B1 to B3) to `FILE`")
 	return cmd
 }
 
@@ -115,7 +115,7 @@ func (a *app) suppressBenchProgress() bool { return a.output == "json" && !isTer
 
 func (a *app) runBench(ctx context.Context, o engine.BenchOptions, dir, profile string) (err error) {
 	if o.Span <= 0 || o.Rounds < 1 || o.Rounds > 100 {
-		return usagef("bench: --seconds must be above 0, --rounds from 1 to 100")
+		return usagef("bench: --seconds must be greater than 0, and --rounds must be between 1 and 100")
 	}
 	if o.Dir, err = os.MkdirTemp(dir, "penstock-bench-*"); err != nil {
 		return err
@@ -163,9 +163,9 @@ func (a *app) runBenchWorker(ctx context.Context, conn *bus.Conn, slots int) err
 
 func (a *app) printBench(r *engine.BenchReport) {
 	printFields(a.stdout, "", "Cores", strconv.Itoa(r.Cores), "Load before", r.Load, "Version", r.Version,
-		"A run stores", fmt.Sprintf("%d records, %d tasks, %d events; %d bytes", r.PerRun.Records, r.PerRun.Tasks, r.PerRun.Events, r.Bytes))
+		"Stored per run", fmt.Sprintf("%d records, %d tasks, %d events; %d bytes", r.PerRun.Records, r.PerRun.Tasks, r.PerRun.Events, r.Bytes))
 	fmt.Fprintln(a.stdout)
-	t := table{header: []string{"ID", "WHAT", "PENSTOCK", "FLOOR", "RATIO", "CPU", "FLOOR CPU", "TARGET", "MET"}}
+	t := table{header: []string{"ID", "BENCHMARK", "PENSTOCK", "FLOOR", "RATIO", "CPU", "FLOOR CPU", "TARGET", "MET"}}
 	notes := []string{}
 	for _, x := range r.Results {
 		met, floor, ratio := "no", "", ""
@@ -264,14 +264,14 @@ func benchEachTarget(ctx context.Context, id, dir string, progress func(string),
 
 func deploymentBenchResult(target traffic.Target, r *traffic.Result) engine.BenchResult {
 	x := engine.BenchResult{ID: "B9", What: "failed requests during deployments to the target " + target.Name, Value: float64(r.Failed), Unit: "requests", Target: "0", Met: r.Failed == 0,
-		Note: fmt.Sprintf("%d requests in %s, %d changes of the version", r.Requests, r.Took.Round(time.Second), r.Changes)}
+		Note: fmt.Sprintf("%d requests in %s, %d version changes", r.Requests, r.Took.Round(time.Second), r.Changes)}
 	if r.First != nil {
-		x.Note += "; the first failure: " + r.First.Error()
+		x.Note += "; first failure: " + r.First.Error()
 	}
 	return x
 }
 
-var errTargetUnavailable = errors.New("this machine does not have the target")
+var errTargetUnavailable = errors.New("this machine cannot run target")
 
 // openDockerBenchTarget returns a target that deploys this executable as containers.
 // It fails if Docker is unavailable.
@@ -319,5 +319,5 @@ func (s scriptArtifacts) Get(_ context.Context, digest string, w io.Writer) erro
 
 // Put implements workers.Artifacts.
 func (s scriptArtifacts) Put(context.Context, string, io.Reader) (string, int64, error) {
-	return "", 0, errors.New("these artifacts are read only")
+	return "", 0, errors.New("artifact store is read-only")
 }

@@ -12,11 +12,11 @@ func (a *app) cancelCommand() *cobra.Command {
 	return withReasonFlag(&cobra.Command{
 		Use:   "cancel RUN",
 		Short: "Cancel a run",
-		Long: `Cancels a run. Running tasks are stopped, unfinished deployments are undone, and
-the closing tasks under finally run.`,
+		Long: `Cancels a run. Running tasks are stopped, unfinished deployments are rolled
+back, and the cleanup tasks under finally run.`,
 		Example: `  penstock cancel k3f9 --reason "wrong commit"`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
-			return a.sendRunCommand(cmd.Context(), events.VerbCancel, arg[0], "cancelled", func(run string) any {
+			return a.sendRunCommand(cmd.Context(), events.VerbCancel, arg[0], "canceled", func(run string) any {
 				c.ID, c.Run = newCommandID(), run
 				return c
 			}, nil)
@@ -28,9 +28,10 @@ func (a *app) pauseCommand() *cobra.Command {
 	return a.pauseOrResumeCommand(events.VerbPause, "paused", &cobra.Command{
 		Use:   "pause RUN",
 		Short: "Pause a run; running tasks finish",
-		Long: `Pauses a run: it enters no state, publishes no task and retries nothing. Running
-tasks finish. People can still approve and reject, and approvals can expire.`,
-		Example: `  penstock pause k3f9 --reason "the incident first"`,
+		Long: `Pauses a run, so that it enters no new state and queues or retries no task.
+Running tasks finish. Users can still approve and reject, and approvals can
+expire.`,
+		Example: `  penstock pause k3f9 --reason "incident in progress"`,
 	})
 }
 
@@ -62,9 +63,9 @@ func (a *app) retryCommand() *cobra.Command {
 		Short: "Restart a run that has ended or is held",
 		Long: `Restarts a run at a state, with its original definition and its earlier results.
 The run must have ended, or be held by a rule that cannot be evaluated. Without
---from it restarts at the last state that is not final. Results that the state
-needs must exist, and approvals and gates on the way are not skipped. If the run
-has ended, you are asked for its secret inputs again.`,
+--from, it restarts at the last non-final state. Results that the state needs
+must exist, and approvals and gates on the way are not skipped. If the run has
+ended, you are prompted for its secret inputs again.`,
 		Example: `  penstock retry k3f9
   penstock retry k3f9 --from staging --reason "the cluster is back"`,
 		RunE: func(cmd *cobra.Command, arg []string) (err error) {
@@ -86,17 +87,17 @@ func (a *app) breakGlassCommand() *cobra.Command {
 	b := events.BreakGlass{}
 	return withReasonFlag(&cobra.Command{
 		Use:   "break-glass RUN ENVIRONMENT --reason TEXT",
-		Short: "Bypass the rules of an environment for one run, in an emergency",
-		Long: `Lets one run enter an environment without meeting its rules, policies, windows
-and holds. You need a role listed under breakGlass in the environment. The run
-still waits for the lock and for the approvals of its own workflow. The reason
-is recorded permanently, and somebody else must review it.`,
+		Short: "Override an environment's rules for one run in an emergency",
+		Long: `Lets one run enter an environment regardless of its rules, policies, deployment
+windows and holds. You need a role listed under breakGlass in the environment.
+The run still waits for the lock and for the approvals in its own workflow. The
+reason is recorded permanently, and another user must review the override.`,
 		Example: `  penstock break-glass k3f9 production --reason "the shop is down, this is the fix"`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			if b.Reason == "" {
-				return usagef("penstock break-glass needs a reason").withHint("%s", cmd.UseLine())
+				return usagef("penstock break-glass requires --reason").withHint("%s", cmd.UseLine())
 			}
-			return a.sendRunCommand(cmd.Context(), events.VerbBreakGlass, arg[0], "break-glass access to "+arg[1]+" for", func(run string) any {
+			return a.sendRunCommand(cmd.Context(), events.VerbBreakGlass, arg[0], "emergency override of "+arg[1]+" for", func(run string) any {
 				b.ID, b.Run, b.Environment = newCommandID(), run, arg[1]
 				return b
 			}, nil)
@@ -106,7 +107,7 @@ is recorded permanently, and somebody else must review it.`,
 
 // withReasonFlag adds the --reason flag to cmd and returns cmd.
 func withReasonFlag(cmd *cobra.Command, reason *string) *cobra.Command {
-	cmd.Flags().StringVarP(reason, "reason", "m", "", "`TEXT` for the record")
+	cmd.Flags().StringVarP(reason, "reason", "m", "", "reason `TEXT` to record")
 	return cmd
 }
 
@@ -125,6 +126,6 @@ func (a *app) sendRunCommand(ctx context.Context, verb, prefix, done string, req
 	if err := a.printConfirmation("run", run.ID, answer, done+" "+run.ID); err != nil || a.output == "json" {
 		return err
 	}
-	a.printNote("hint: penstock watch %s shows the progress", run.ID)
+	a.printNote("hint: to follow the run: penstock watch %s", run.ID)
 	return nil
 }

@@ -28,10 +28,10 @@ func (a *app) checkCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check FILE|DIR|-...",
 		Short: "Check definitions for errors, without a server",
-		Long: `Reports every error and warning in definitions with file, line, column and a
-suggestion. It needs no server. The exit code is 2 if there are errors. Check
-files that refer to each other together. --workers also asks a server and warns
-about tasks that no live worker can do.
+		Long: `Reports every error and warning in definitions, with file, line, column and a
+suggested fix. No server is needed. The exit code is 2 if there are errors.
+Check files that refer to each other together. --workers also queries a server
+and warns about tasks that no connected worker can run.
 
 --output github prints annotations for GitHub Actions; it is the default if
 $GITHUB_ACTIONS is "true". --output sarif prints SARIF 2.1.0 for code scanning
@@ -61,13 +61,13 @@ and editors.`,
 			return a.printCheckResult(files, set, append(unread, problems...))
 		},
 	}
-	cmd.Flags().BoolVar(&checkWorkers, "workers", false, "also ask a server, and warn about tasks that no live worker can do")
+	cmd.Flags().BoolVar(&checkWorkers, "workers", false, "also query a server and warn about tasks that no connected worker can run")
 	return cmd
 }
 
 func requireFileArgs(cmd *cobra.Command, arg []string) error {
 	if len(arg) == 0 {
-		return usagef("%s needs FILE, DIR or -", cmd.CommandPath()).withHint("%s penstock/", cmd.CommandPath())
+		return usagef("%s requires FILE, DIR or -", cmd.CommandPath()).withHint("%s penstock/", cmd.CommandPath())
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ func (a *app) printCheckResult(files []parse.File, set *parse.Set, problems []wo
 	for _, d := range set.Documents {
 		out.Definitions = append(out.Definitions, events.Definition{Kind: d.Kind, Name: d.Name, Digest: d.Digest, File: d.Origin.Pos.File})
 	}
-	summary := fmt.Sprintf("%s, %s", formatCount(len(files), "file"), formatCount(len(set.Documents), "good definition"))
+	summary := fmt.Sprintf("%s, %s", formatCount(len(files), "file"), formatCount(len(set.Documents), "valid definition"))
 	if warnings := len(problems) - bad; warnings > 0 {
 		summary += ", " + formatCount(warnings, "warning")
 	}

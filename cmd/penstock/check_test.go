@@ -55,7 +55,7 @@ func TestCheck_InvalidFilesDoNotAffectOthers(t *testing.T) {
 		}
 	}
 	got := runCLI(t, "check", dir)
-	if got.code != exitUsage || !strings.Contains(got.stderr, "(24 files, 24 good definitions)") {
+	if got.code != exitUsage || !strings.Contains(got.stderr, "(24 files, 24 valid definitions)") {
 		t.Errorf("exit %d, %s", got.code, got.stderr)
 	}
 	for _, name := range []string{"a-broken.yaml", "m-not-text.yml", "z-wrong.yaml"} {

@@ -174,20 +174,20 @@ func TestExitCodes(t *testing.T) {
 		want string
 	}{
 		{exitNotFound, []string{"get", "nope"}, `penstock: there is no run "nope"`},
-		{exitNotFound, []string{"get", "nope"}, "hint: penstock runs lists"},
+		{exitNotFound, []string{"get", "nope"}, "hint: run penstock runs to list"},
 		{exitUsage, []string{"run", "checkout-release"}, `input "commit" is missing`},
 		{exitUsage, []string{"run", "checkout-release"}, "hint: --input commit=$(git rev-parse HEAD)"},
 		{exitUsage, []string{"run", "checkout-release", "commit=1f2e"}, "hint: --input commit=1f2e"},
 		{exitFailed, []string{"runs"}, "hint: nothing was stored"},
-		{exitUsage, []string{"get"}, "penstock get needs RUN"},
+		{exitUsage, []string{"get"}, "penstock get requires RUN"},
 		{exitUsage, []string{"get", "a", "b"}, `unexpected argument "b"`},
 		{exitUsage, []string{"get", "a", "--nope"}, "unknown flag: --nope"},
-		{exitUsage, []string{"runs", "--limit", "x"}, `invalid argument "x" for "--limit" flag: not a number`},
-		{exitUsage, []string{"runs", "--status", "finished"}, "want one of running, waiting, done, succeeded"},
-		{exitUsage, []string{"definitions", "workflows"}, "the kinds are Workflow, Environment"},
+		{exitUsage, []string{"runs", "--limit", "x"}, `invalid argument "x" for "--limit" flag: not a valid number`},
+		{exitUsage, []string{"runs", "--status", "finished"}, "must be one of running, waiting, done, succeeded"},
+		{exitUsage, []string{"definitions", "workflows"}, "valid kinds are Workflow, Environment"},
 		{exitUsage, []string{"aprove", "x"}, "did you mean penstock approve?"},
 		{exitUsage, []string{"events", "folow"}, "did you mean penstock events follow?"},
-		{exitDenied, []string{"auth", "list"}, "needs an administrator's credential"},
+		{exitDenied, []string{"auth", "list"}, "requires an administrator's credential"},
 		{exitDenied, []string{"runs", "--credential", "nope.json"}, "no such file"},
 	} {
 		got := runCLI(t, c.args...)
@@ -202,11 +202,11 @@ func TestLogs_UnvisitedState(t *testing.T) {
 	f.stubResults(events.VerbGet, waitingRun())
 	f.stubResults(events.VerbOutput, events.Output{})
 	got := runCLI(t, "logs", "k3f9", "biuld")
-	if got.code != exitNotFound || !strings.Contains(got.stderr, `not in a state "biuld"; it was in: build, verify, approve`) {
+	if got.code != exitNotFound || !strings.Contains(got.stderr, `has not entered state "biuld"; visited states: build, verify, approve`) {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 	got = runCLI(t, "logs", "k3f9", "verify.test")
-	if got.code != 0 || !strings.Contains(got.stderr, "no output of verify.test") {
+	if got.code != 0 || !strings.Contains(got.stderr, "no output for verify.test") {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
@@ -214,7 +214,7 @@ func TestLogs_UnvisitedState(t *testing.T) {
 func TestLogs_ReportsDeletedOutput(t *testing.T) {
 	f := newFakeEngine(t)
 	f.stubResults(events.VerbOutput, events.Output{Done: true, RemovedAfter: 14})
-	if got := runCLI(t, "logs", "k3f9"); got.code != 0 || !strings.Contains(got.stderr, "no output any more: output is removed after 14 days") {
+	if got := runCLI(t, "logs", "k3f9"); got.code != 0 || !strings.Contains(got.stderr, "no output: task output is deleted after 14 days") {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
@@ -252,7 +252,7 @@ func TestHoldAndBreakGlass(t *testing.T) {
 	f.stubResults(events.VerbBreakGlass, nil)
 	got := runCLI(t, "environments", "hold", "production", "--until", "2h", "-m", "an incident")
 	h := lastRequest[events.HoldEnvironment](f, events.VerbEnvHold)
-	if got.code != 0 || got.out != "production is held (record 14)\n" || h.Environment != "production" || h.Reason != "an incident" || !h.Until.Equal(now.Add(2*time.Hour)) || h.ID == "" {
+	if got.code != 0 || got.out != "production is on hold (record 14)\n" || h.Environment != "production" || h.Reason != "an incident" || !h.Until.Equal(now.Add(2*time.Hour)) || h.ID == "" {
 		t.Errorf("hold: exit %d, asked %+v\n%s%s", got.code, h, got.out, got.stderr)
 	}
 	if got := runCLI(t, "environments", "hold", "production", "--until", "soon"); got.code != exitUsage {
@@ -262,7 +262,7 @@ func TestHoldAndBreakGlass(t *testing.T) {
 	if u := lastRequest[events.HoldEnvironment](f, events.VerbEnvUnhold); got.code != 0 || u.Hold != h.ID {
 		t.Errorf("unhold: exit %d, asked %+v", got.code, u)
 	}
-	if got := runCLI(t, "break-glass", "k3f9", "production"); got.code != exitUsage || !strings.Contains(got.stderr, "needs a reason") {
+	if got := runCLI(t, "break-glass", "k3f9", "production"); got.code != exitUsage || !strings.Contains(got.stderr, "requires --reason") {
 		t.Errorf("without a reason: exit %d, %s", got.code, got.stderr)
 	}
 	got = runCLI(t, "break-glass", "k3f9", "production", "-m", "the shop is down")
@@ -279,7 +279,7 @@ func TestServer_AddressInUseHint(t *testing.T) {
 	defer taken.Close()
 	t.Setenv("XDG_STATE_HOME", t.TempDir()) // hide any real local servers
 	got := runCLI(t, "server", "--data", t.TempDir(), "--listen", taken.Addr().String(), "--http", "none", "--no-remember")
-	if got.code != exitFailed || !strings.Contains(got.stderr, "hint: other addresses: --listen") {
+	if got.code != exitFailed || !strings.Contains(got.stderr, "hint: to use other addresses: --listen") {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
@@ -315,7 +315,7 @@ func TestUnreachableServer_Hint(t *testing.T) {
 	f.url = "nats://127.0.0.1:1"
 	f.useCredential(bus.KindUser, "marta")
 	got := runCLI(t, "runs")
-	if got.code != exitFailed || !strings.Contains(got.stderr, "hint: start it: penstock server") {
+	if got.code != exitFailed || !strings.Contains(got.stderr, "hint: to start a server: penstock server") {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
@@ -406,7 +406,7 @@ func TestAuth_AddListRevoke(t *testing.T) {
 	if add := lastRequest[events.AddPrincipal](f, events.VerbAuthAdd); add.Kind != "user" || add.Name != "marta" {
 		t.Errorf("asked %+v", add)
 	}
-	if got := runCLI(t, "auth", "user", "add", "marta", "--out", out); got.code != exitUsage || !strings.Contains(got.stderr, "--force replaces it") {
+	if got := runCLI(t, "auth", "user", "add", "marta", "--out", out); got.code != exitUsage || !strings.Contains(got.stderr, "--force to overwrite it") {
 		t.Errorf("a file that is there: exit %d\n%s", got.code, got.stderr)
 	}
 	args := []string{"auth", "list"}
@@ -424,7 +424,7 @@ func TestCredential_FindsLastStartedServer(t *testing.T) {
 	f := newFakeEngine(t)
 	t.Setenv("PENSTOCK_CREDENTIAL", "")
 	t.Chdir(t.TempDir())
-	if got := runCLI(t, "credential"); got.code != exitDenied || !strings.Contains(got.stderr, "hint: start your own server: penstock server") {
+	if got := runCLI(t, "credential"); got.code != exitDenied || !strings.Contains(got.stderr, "hint: to start a server: penstock server") {
 		t.Fatalf("without any: exit %d\n%s", got.code, got.stderr)
 	}
 	if err := rememberServer(filepath.Join(f.dir, "marta.json")); err != nil {
@@ -486,10 +486,10 @@ func TestApply_ConfirmsRemovalOrWeakening(t *testing.T) {
 		sent   bool
 		shown  string
 	}{
-		"nothing is asked":      {events.Applied{Definitions: []events.Definition{created}}, "", true, "created: Workflow/release"},
-		"something is removed":  {events.Applied{Definitions: []events.Definition{{Kind: "Channel", Name: "old", Change: "removed"}}}, "n\n", false, "removed: Channel/old"},
-		"something is weakened": {events.Applied{Definitions: []events.Definition{created}, Meaning: []events.Meaning{weaker}}, "\n", false, "! weaker: Workflow release, approve: quorum lowered"},
-		"that is meant":         {events.Applied{Definitions: []events.Definition{created}, Meaning: []events.Meaning{weaker}}, "y\n", true, "apply? [y/N]"},
+		"no confirmation needed": {events.Applied{Definitions: []events.Definition{created}}, "", true, "created: Workflow/release"},
+		"something is removed":   {events.Applied{Definitions: []events.Definition{{Kind: "Channel", Name: "old", Change: "removed"}}}, "n\n", false, "removed: Channel/old"},
+		"something is weakened":  {events.Applied{Definitions: []events.Definition{created}, Meaning: []events.Meaning{weaker}}, "\n", false, "! weaker: Workflow release, approve: quorum lowered"},
+		"confirmed":              {events.Applied{Definitions: []events.Definition{created}, Meaning: []events.Meaning{weaker}}, "y\n", true, "apply? [y/N]"},
 	} {
 		f.stubResults(events.VerbApply, c.would)
 		var stderr bytes.Buffer
@@ -517,7 +517,7 @@ func TestRun_SuggestsWorkflowAndFullCommit(t *testing.T) {
 		t.Skip("needs git")
 	}
 	f.stubError(events.VerbStart, events.CodeInvalid, `workflow release: input "commit": "`+full[:7]+`" does not match the pattern ^[0-9a-f]{40}$`)
-	if got := runCLI(t, "run", "release", "-i", "commit="+full[:7]); got.code != exitUsage || !strings.Contains(got.stderr, "the whole hash: --input commit="+full+"\n") {
+	if got := runCLI(t, "run", "release", "-i", "commit="+full[:7]); got.code != exitUsage || !strings.Contains(got.stderr, "the full hash: --input commit="+full+"\n") {
 		t.Errorf("a short commit: exit %d\n%s", got.code, got.stderr)
 	}
 }

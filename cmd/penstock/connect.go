@@ -21,25 +21,27 @@ func (a *app) connectCommand() *cobra.Command {
 	var noComments bool
 	cmd := &cobra.Command{
 		Use:   "connect KIND [REPOSITORY]",
-		Short: "Connect a forge, so that pushes and merges start runs",
-		Long: `Connects a forge: github, gitlab, gitea (also Forgejo and Gogs) or bitbucket. Its
-pushes, merges, tags, releases, comments and finished CI runs become events,
-which triggers start runs for. KIND webhook takes events of any service that
-signs them as Standard Webhooks says.
+		Short: "Connect a Git provider so that pushes and merges start runs",
+		Long: `Connects a Git provider: github, gitlab, gitea (also Forgejo and Gogs) or
+bitbucket. Its pushes, merges, tags, releases, comments and finished CI runs
+become events that can trigger runs. The webhook kind accepts events from any
+service that signs them according to Standard Webhooks.
 
-With a token the server makes the webhook of REPOSITORY, checks that the forge
-reaches it, and has events sent again that were missed. Repeat the command to
-repair the webhook. Without a token it prints what to enter at the forge.
+With a token, the server creates the webhook for REPOSITORY, checks that the
+provider can reach it, and requests redelivery of missed events. Run the command
+again to repair the webhook. Without a token, it prints the settings to enter at
+the provider.
 
---token and --secret take a FILE, or - for stdin. The server keeps the value,
-encrypted. env:NAME and file:PATH are read by the server each time instead.`,
+--token and --secret take a FILE, or - for stdin; the server stores the value
+encrypted. With env:NAME or file:PATH, the server reads the value each time
+instead.`,
 		Example: `  penstock connect github acme/checkout
   penstock connect github acme/checkout --token env:GITHUB_TOKEN
   penstock connect gitlab acme/shop --url https://git.acme.example --token token.txt
   penstock connect webhook --name billing`,
 		Args: func(cmd *cobra.Command, arg []string) error {
 			if len(arg) == 0 {
-				return usagef("%s needs KIND: %s, slack or cdevents", cmd.CommandPath(), strings.Join(webhookConnectionKinds, ", ")).withHint("%s --help", cmd.CommandPath())
+				return usagef("%s requires KIND: %s, slack or cdevents", cmd.CommandPath(), strings.Join(webhookConnectionKinds, ", ")).withHint("%s --help", cmd.CommandPath())
 			}
 			return expectArgs("KIND", "[REPOSITORY]")(cmd, arg)
 		},
@@ -51,7 +53,7 @@ encrypted. env:NAME and file:PATH are read by the server each time instead.`,
 		},
 		RunE: func(cmd *cobra.Command, arg []string) (err error) {
 			if req.Kind = arg[0]; !slices.Contains(webhookConnectionKinds, req.Kind) {
-				return usagef("%s connects %s, slack and cdevents, not %q", cmd.CommandPath(), strings.Join(webhookConnectionKinds, ", "), oneLine(req.Kind)).withHint("%s --help", cmd.CommandPath())
+				return usagef("%s supports %s, slack and cdevents, not %q", cmd.CommandPath(), strings.Join(webhookConnectionKinds, ", "), oneLine(req.Kind)).withHint("%s --help", cmd.CommandPath())
 			}
 			if len(arg) > 1 {
 				if req.Repository, err = parseRepositoryArg(arg[1]); err != nil {
@@ -74,12 +76,12 @@ encrypted. env:NAME and file:PATH are read by the server each time instead.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&req.Name, "name", "", "`NAME` of the connection, with which the sources of its events begin (default KIND)")
-	f.StringVar(&req.URL, "url", "", "`URL` of a forge of your own, such as https://git.acme.example")
-	f.String("token", "", "token for the API of the forge: `FILE`, - for stdin, env:NAME or file:PATH on the server")
-	f.String("secret", "", "secret that the webhook has already: `FILE`, - for stdin, env:NAME or file:PATH on the server")
-	f.BoolVar(&req.NewSecret, "new-secret", false, "make another secret; webhooks made by hand need it, too")
-	f.BoolVar(&noComments, "no-comments", false, "write no comments on merge requests")
+	f.StringVar(&req.Name, "name", "", "`NAME` of the connection, used as the prefix of its event sources (default KIND)")
+	f.StringVar(&req.URL, "url", "", "`URL` of a self-hosted Git provider, such as https://git.acme.example")
+	f.String("token", "", "API token for the Git provider: `FILE`, - for stdin, env:NAME or file:PATH on the server")
+	f.String("secret", "", "secret of an existing webhook: `FILE`, - for stdin, env:NAME or file:PATH on the server")
+	f.BoolVar(&req.NewSecret, "new-secret", false, "generate a new secret; manually created webhooks must be updated")
+	f.BoolVar(&noComments, "no-comments", false, "do not comment on merge requests")
 	cmd.AddCommand(a.connectListCommand(), a.connectRemoveCommand(), a.connectSlackCommand(), a.connectCDEventsCommand())
 	return cmd
 }
@@ -91,7 +93,7 @@ func parseRepositoryArg(text string) (string, error) {
 		_, name, _ = strings.Cut(rest, "/")
 	}
 	if !strings.Contains(name, "/") || strings.ContainsAny(name, " ?#") {
-		return "", usagef("a repository is called like acme/checkout, not %q", oneLine(text))
+		return "", usagef("invalid repository %q: use the form acme/checkout", oneLine(text))
 	}
 	return name, nil
 }
@@ -110,7 +112,7 @@ func (a *app) readConnectionSecrets(cmd *cobra.Command, flags map[string]string)
 			secrets[name] = from
 			continue
 		case from != "-" && errors.Is(err, fs.ErrNotExist): // the value may be the secret itself, so do not echo it
-			return nil, usagef("--%s names a file, and there is none of this name", flag).withHint("save the secret to a file, or give it to the server as a variable: --%s env:NAME", flag)
+			return nil, usagef("--%s: file not found", flag).withHint("save the secret to a file, or set an environment variable on the server: --%s env:NAME", flag)
 		}
 		p, err := a.readFile(from)
 		if err != nil {
@@ -118,7 +120,7 @@ func (a *app) readConnectionSecrets(cmd *cobra.Command, flags map[string]string)
 		}
 		value := strings.TrimSpace(string(p))
 		if value == "" {
-			return nil, usagef("--%s %s: there is nothing in it", flag, from)
+			return nil, usagef("--%s %s: file is empty", flag, from)
 		}
 		secrets[name] = value
 	}
@@ -128,15 +130,15 @@ func (a *app) readConnectionSecrets(cmd *cobra.Command, flags map[string]string)
 func (a *app) printConnectResult(set *events.ConnectionSet, repository string) error {
 	var problem error
 	if w := set.Webhook; w != nil && (!w.Made || !w.Reached && !w.Untold) {
-		text := "the webhook of %s was not made: %s"
+		text := "cannot create the webhook for %s: %s"
 		if w.Made {
-			text = "the webhook of %s is there, but nothing arrives: %s"
+			text = "the webhook for %s exists, but no events arrive: %s"
 		}
 		f := &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf(text, oneLine(w.Repository), oneLine(w.Problem))}
 		if problem = f; set.Warning != "" {
 			problem = f.withHint("%s", set.Warning)
 		} else if w.Made {
-			problem = f.withHint("the forge must reach %s; another address is given with penstock server --http-url", set.Connection.Address)
+			problem = f.withHint("the Git provider must be able to reach %s; to use another address: penstock server --http-url", set.Connection.Address)
 		}
 	}
 	if a.output == "json" {
@@ -147,9 +149,9 @@ func (a *app) printConnectResult(set *events.ConnectionSet, repository string) e
 	}
 	c := &set.Connection
 	if w := set.Webhook; w != nil && w.Made && problem == nil {
-		fmt.Fprintf(a.stdout, "%s sends its events to the connection %s\n", oneLine(w.Repository), c.Name)
+		fmt.Fprintf(a.stdout, "%s now sends events to connection %s\n", oneLine(w.Repository), c.Name)
 		if w.Untold {
-			a.printNote("%s; push something and look: penstock events follow --type 'event.*' --all", oneLine(w.Problem))
+			a.printNote("%s; to test it, push a commit and run: penstock events follow --type 'event.*' --all", oneLine(w.Problem))
 		}
 	}
 	if len(set.Enter) > 0 {
@@ -159,22 +161,22 @@ func (a *app) printConnectResult(set *events.ConnectionSet, repository string) e
 		a.printNote("warning: %s", set.Warning)
 	}
 	if problem == nil && c.Kind != "webhook" {
-		fmt.Fprintf(a.stdout, "\nA trigger for merges, in a workflow:\n\n%s", exampleMergeTrigger(cmp.Or(repository, "OWNER/REPO")))
+		fmt.Fprintf(a.stdout, "\nTo start a run on each merge, add this to a workflow:\n\n%s", exampleMergeTrigger(cmp.Or(repository, "OWNER/REPO")))
 	}
 	return problem
 }
 
 // printWebhookSettings prints the settings for creating the webhook manually.
 func (a *app) printWebhookSettings(set *events.ConnectionSet) {
-	fmt.Fprintf(a.stdout, "Make a webhook%s:\n\n", prefixIfSet(" at ", oneLine(set.Page)))
-	secret := cmp.Or(set.Secret, "the one that the connection has; --new-secret makes another")
+	fmt.Fprintf(a.stdout, "Create a webhook%s:\n\n", prefixIfSet(" at ", oneLine(set.Page)))
+	secret := cmp.Or(set.Secret, "the connection's existing secret; use --new-secret to generate a new one")
 	pairs := []string{set.Enter[0].Field, set.Enter[0].Value, "Secret", secret}
 	for _, e := range set.Enter[1:] {
 		pairs = append(pairs, e.Field, e.Value)
 	}
 	printFields(a.stdout, "  ", pairs...)
 	if set.Secret != "" {
-		a.printNote("the secret is shown only now")
+		a.printNote("the secret is shown only once")
 	}
 }
 
@@ -189,7 +191,7 @@ func exampleMergeTrigger(repository string) string {
 
 func (a *app) connectListCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "list", Short: "List connections, and what does not work there", Example: "  penstock connect list",
+		Use: "list", Short: "List connections and their problems", Example: "  penstock connect list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.asAdmin(cmd, func() error {
 				return fetchAndPrint(cmd.Context(), a, events.VerbConnectionList, nil, a.printConnections)
@@ -200,7 +202,7 @@ func (a *app) connectListCommand() *cobra.Command {
 
 func (a *app) printConnections(list events.Connections) {
 	if len(list.Connections) == 0 {
-		a.printNote("none; penstock connect makes one")
+		a.printNote("no connections; run penstock connect to create one")
 		return
 	}
 	t := table{header: []string{"NAME", "KIND", "RECEIVED", "REPOSITORIES"}}
@@ -227,7 +229,7 @@ func (a *app) printConnections(list events.Connections) {
 }
 
 // connectionProblemLabels maps each kind of connection problem to its description.
-var connectionProblemLabels = map[string]string{"receive": "nothing is received, or not all", "missed": "events may be missing", "show": "runs are not shown there"}
+var connectionProblemLabels = map[string]string{"receive": "some or all events are not received", "missed": "events may be missing", "show": "run status is not published"}
 
 func (a *app) connectRemoveCommand() *cobra.Command {
 	return &cobra.Command{
@@ -244,7 +246,7 @@ func (a *app) connectRemoveCommand() *cobra.Command {
 			}
 			return a.asAdmin(cmd, func() error {
 				return fetchAndPrint(cmd.Context(), a, events.VerbConnectionRemove, req, func(removed events.ConnectionRemoved) {
-					fmt.Fprintf(a.stdout, "%s is not connected any more\n", oneLine(cmp.Or(req.Repository, req.Name)))
+					fmt.Fprintf(a.stdout, "%s disconnected\n", oneLine(cmp.Or(req.Repository, req.Name)))
 					for _, text := range removed.Left {
 						a.printNote("%s", oneLine(text))
 					}
@@ -258,10 +260,10 @@ func (a *app) connectCDEventsCommand() *cobra.Command {
 	req := events.SetConnection{Kind: "cdevents"}
 	cmd := &cobra.Command{
 		Use:   "cdevents",
-		Short: "Post what happens to runs as CDEvents to an address",
-		Long: `Posts what happens to runs to --url, as CDEvents in structured CloudEvents. With
---secret each is signed as Standard Webhooks says. What cannot be delivered is
-posted later, for up to a week.`,
+		Short: "Send run events to a URL as CDEvents",
+		Long: `Posts run events to --url as CDEvents in structured CloudEvents format. With
+--secret, each event is signed according to Standard Webhooks. Failed deliveries
+are retried for up to a week.`,
 		Example: "  penstock connect cdevents --url https://events.acme.example/penstock --secret secret.txt",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if req.Secrets, err = a.readConnectionSecrets(cmd, map[string]string{"secret": "webhook"}); err != nil {
@@ -269,14 +271,14 @@ posted later, for up to a week.`,
 			}
 			return a.asAdmin(cmd, func() error {
 				return fetchAndPrint(cmd.Context(), a, events.VerbConnectionSet, req, func(set events.ConnectionSet) {
-					fmt.Fprintf(a.stdout, "%s gets what happens from now on\n", oneLine(set.Connection.URL))
+					fmt.Fprintf(a.stdout, "run events are now sent to %s\n", oneLine(set.Connection.URL))
 				})
 			})
 		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&req.Name, "name", "", "`NAME` of the connection (default cdevents)")
-	f.StringVar(&req.URL, "url", "", "`URL` that takes the events")
-	f.String("secret", "", "secret for signatures: `FILE`, - for stdin, env:NAME or file:PATH on the server")
+	f.StringVar(&req.URL, "url", "", "`URL` to send the events to")
+	f.String("secret", "", "signing secret: `FILE`, - for stdin, env:NAME or file:PATH on the server")
 	return cmd
 }

@@ -14,18 +14,18 @@ func (a *app) connectSlackCommand() *cobra.Command {
 	var webhook bool
 	cmd := &cobra.Command{
 		Use:   "slack",
-		Short: "Let people approve in Slack",
-		Long: `Without tokens it prints the manifest of a Slack app, and what to do with it. With
-the tokens of that app it connects the workspace: runs are shown in channels, and
-people answer with buttons and /penstock.
+		Short: "Connect Slack so that users can approve there",
+		Long: `Without tokens, prints a Slack app manifest and setup instructions. With that
+app's tokens, connects the workspace: runs are posted to channels, and users
+respond with buttons and /penstock.
 
-The server opens a connection to Slack and needs no open port. If it may not, Slack
-can send requests to the server instead: --webhook prints the manifest for that, and
---signing-secret takes the place of --app-token.
+The server opens an outbound connection to Slack and needs no open port. If that
+is not allowed, Slack can send requests to the server instead: --webhook prints
+the manifest for that setup, and --signing-secret replaces --app-token.
 
---token, --app-token and --signing-secret take a FILE, or - for stdin. The server
-keeps the value, encrypted. env:NAME and file:PATH are read by the server each time
-instead.`,
+--token, --app-token and --signing-secret take a FILE, or - for stdin; the
+server stores the value encrypted. With env:NAME or file:PATH, the server reads
+the value each time instead.`,
 		Example: `  penstock connect slack
   penstock connect slack --token bot.txt --app-token app.txt
   penstock connect slack --token env:SLACK_BOT_TOKEN --app-token env:SLACK_APP_TOKEN`,
@@ -38,8 +38,8 @@ instead.`,
 			}
 			return a.asAdmin(cmd, func() error {
 				return fetchAndPrint(cmd.Context(), a, events.VerbConnectionSet, req, func(set events.ConnectionSet) {
-					fmt.Fprintf(a.stdout, "connected to the workspace %s\n", oneLine(set.Workspace))
-					a.printNote("next: type /invite @Penstock in a channel, and name the channel in a Channel document:\n\n%s", exampleSlackChannel(set.Connection.Name))
+					fmt.Fprintf(a.stdout, "connected to workspace %s\n", oneLine(set.Workspace))
+					a.printNote("next: type /invite @Penstock in a channel, then add a Channel definition for it:\n\n%s", exampleSlackChannel(set.Connection.Name))
 				})
 			})
 		},
@@ -48,8 +48,8 @@ instead.`,
 	f.StringVar(&req.Name, "name", "", "`NAME` of the connection (default slack)")
 	f.StringVar(&req.URL, "url", "", "`URL` of the API, if it is not https://slack.com/api")
 	f.String("token", "", "bot token (xoxb-…): `FILE`, - for stdin, env:NAME or file:PATH on the server")
-	f.String("app-token", "", "app-level token (xapp-…), likewise: `FILE`, -, env:NAME or file:PATH")
-	f.String("signing-secret", "", "signing secret of the app, likewise: `FILE`, -, env:NAME or file:PATH")
+	f.String("app-token", "", "app-level token (xapp-…): `FILE`, -, env:NAME or file:PATH")
+	f.String("signing-secret", "", "signing secret of the app: `FILE`, -, env:NAME or file:PATH")
 	f.BoolVar(&webhook, "webhook", false, "print the manifest of an app that sends requests to the server")
 	return cmd
 }
@@ -60,7 +60,7 @@ func exampleSlackChannel(connection string) string {
 kind: Channel
 metadata: {name: releases}
 spec:
-  chat: {connection: %s, to: C0123ABC} # the id, at the end of the channel's details in Slack
+  chat: {connection: %s, to: C0123ABC} # the channel ID, at the bottom of the channel's details in Slack
 `, connection)
 }
 
@@ -73,18 +73,18 @@ func (a *app) printSlackManifest(cmd *cobra.Command, name string, webhook bool) 
 			return err
 		}
 		if info.HTTP == "" {
-			return (&failure{exitCode: exitFailed, code: events.CodeConflict, message: "this server takes no requests: it runs with --http none"}).withHint("penstock connect slack needs no open port")
+			return (&failure{exitCode: exitFailed, code: events.CodeConflict, message: "the server cannot receive webhooks: it runs with --http none"}).withHint("run penstock connect slack without --webhook, which needs no open port")
 		}
 		address = strings.TrimSuffix(info.HTTP, "/") + "/v1/webhooks/" + cmp.Or(name, "slack")
 	}
 	fmt.Fprint(a.stdout, slackManifest(address))
-	secret, flag := "Basic Information, App-Level Tokens, with the scope connections:write: the token xapp-…", "--app-token app.txt"
+	secret, flag := "Under Basic Information, App-Level Tokens, create a token (xapp-…) with the scope connections:write.", "--app-token app.txt"
 	if webhook {
-		secret, flag = "Basic Information: the signing secret", "--signing-secret signing.txt"
+		secret, flag = "Under Basic Information, copy the signing secret.", "--signing-secret signing.txt"
 	}
 	a.printNote(`
 1. Open https://api.slack.com/apps?new_app=1, choose "From a manifest", and paste the lines above.
-2. Install App: the token xoxb-…
+2. Under Install App, copy the bot token (xoxb-…).
 3. %s
 4. penstock connect slack --token bot.txt %s`, secret, flag)
 	return nil
@@ -99,14 +99,14 @@ func slackManifest(address string) string {
 	}
 	return fmt.Sprintf(`display_information:
   name: Penstock
-  description: Shows what is deployed, and asks who may approve it
+  description: Posts deployment status and requests approvals
 features:
   bot_user:
     display_name: Penstock
     always_online: true
   slash_commands:
     - command: /penstock
-      description: Ask about runs, approve, roll back
+      description: Check runs, approve, roll back
       usage_hint: why | approve | runs | rollback | help
       should_escape: false%s
 oauth_config:

@@ -23,6 +23,9 @@ const adminFile = "admin.json"
 // localDataDir is the data directory to look for in the working directory.
 const localDataDir = ".penstock"
 
+// sourceDataFlag is the source of a credential in the directory given by --data.
+const sourceDataFlag = "--data"
+
 // credentialLocation is a path where a credential may be found. If explicit is set,
 // the user specified it, so it must exist and no other location is tried.
 type credentialLocation struct {
@@ -42,7 +45,7 @@ func (a *app) credentialLocations() []credentialLocation {
 	}
 	add(a.credentialFlag, "--credential", true)
 	if a.dataFlag != "" { // flags take precedence over environment variables
-		add(filepath.Join(a.dataFlag, adminFile), "--data", true)
+		add(filepath.Join(a.dataFlag, adminFile), sourceDataFlag, true)
 	}
 	add(os.Getenv("PENSTOCK_CREDENTIAL"), "$PENSTOCK_CREDENTIAL", true)
 	if dir := os.Getenv("PENSTOCK_DATA"); dir != "" {
@@ -72,8 +75,8 @@ func (a *app) findCredential() (*bus.Credential, credentialLocation, error) {
 		missing := !fileExists(p.path)
 		if p.explicit || !missing {
 			f := &failure{exitCode: exitDenied, code: "no_credential", message: fmt.Sprintf("%s (from %s)", err, p.source)}
-			if missing && strings.Contains(p.source, "ata") {
-				f.hint = "a server that runs with this data directory writes it: penstock server --data " + shellQuote(filepath.Dir(p.path))
+			if missing && p.source == sourceDataFlag {
+				f.hint = "the server creates this file when it starts: penstock server --data " + shellQuote(filepath.Dir(p.path))
 			}
 			return nil, p, f
 		}
@@ -85,12 +88,12 @@ func (a *app) findCredential() (*bus.Credential, credentialLocation, error) {
 	searched = append([]string{"--credential, $PENSTOCK_CREDENTIAL, --data and $PENSTOCK_DATA, which are not set"}, searched...)
 	if pointer, err := lastServerFile(); err == nil {
 		if _, err := lastServerCredential(); err != nil {
-			searched = append(searched, pointer+", which names the server that was started last")
+			searched = append(searched, pointer+", which points to the most recently started server")
 		}
 	}
 	f := &failure{exitCode: exitDenied, code: "no_credential",
-		message: "found no credential; searched\n  " + strings.Join(searched, "\n  ")}
-	return nil, credentialLocation{}, f.withHint("start your own server: penstock server\nor use a credential that you received: --credential FILE")
+		message: "no credential found; searched\n  " + strings.Join(searched, "\n  ")}
+	return nil, credentialLocation{}, f.withHint("to start a server: penstock server\nto use a credential that you received: --credential FILE")
 }
 
 // newHTTPTransport returns a transport for a single HTTP request to the credential's
@@ -123,7 +126,7 @@ func (a *app) credentialCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "credential",
 		Short: "Show which credential is used, and where it comes from",
-		Long: `Shows which credential other commands use. The first of these counts:
+		Long: `Shows which credential other commands use. The first match in this list wins:
 
   --credential FILE or --data DIR
   $PENSTOCK_CREDENTIAL
@@ -131,7 +134,7 @@ func (a *app) credentialCommand() *cobra.Command {
   ./.penstock/admin.json
   the last penstock login
   the server on this machine that watches this folder,
-  or else the one that was started last
+  or else the most recently started one
 
 $NATS_URL, $NATS_USER, $NATS_PASSWORD, $NATS_CREDS and $NATS_CA override the
 file. A credential file is also a context file for the nats command.`,
@@ -153,7 +156,7 @@ file. A credential file is also a context file for the nats command.`,
 				if !c.Expires.IsZero() {
 					ends = a.formatRelativeTime(&c.Expires, "left")
 				}
-				printFields(a.stdout, "", "File", file, "From", p.source, "For", joinWords(c.Kind, c.Name), "Pool", c.Pool, "NATS", c.URL, "HTTP", c.HTTP, "Ends", ends)
+				printFields(a.stdout, "", "File", file, "From", p.source, "Identity", joinWords(c.Kind, c.Name), "Pool", c.Pool, "NATS", c.URL, "HTTP", c.HTTP, "Expires", ends)
 				if file != "" {
 					a.printNATSHints(file, c)
 				}
@@ -192,5 +195,5 @@ func (a *app) warnIfCredentialExpiring() {
 	if writeFileAtomic(name, []byte(today)) != nil { // without the marker file, the warning would repeat every time
 		return
 	}
-	a.printNote("your credential ends on %s; an administrator renews it: penstock auth %s renew %s", formatTime(a.expiringCredential.ExpiresAt), a.expiringCredential.Kind, shellQuote(a.expiringCredential.Name))
+	a.printNote("your credential expires on %s; ask an administrator to renew it: penstock auth %s renew %s", formatTime(a.expiringCredential.ExpiresAt), a.expiringCredential.Kind, shellQuote(a.expiringCredential.Name))
 }

@@ -19,17 +19,17 @@ func (a *app) definitionsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "definitions [KIND]",
 		Aliases: []string{"defs"},
-		Short:   "List the definitions in force",
-		Long: `Lists the definitions in force with their source: a folder or Git repository
-that the server watches (folder:… or its address), or apply:NAME for definitions
-that somebody applied. COMMIT is the last commit that changed the file. AUTHOR
-wrote that commit or applied the definition.`,
+		Short:   "List the active definitions",
+		Long: `Lists the active definitions with their source: a folder or Git repository that
+the server watches (folder:… or its URL), or apply:NAME for definitions from
+penstock apply. COMMIT is the last commit that changed the file. AUTHOR wrote
+that commit or applied the definition.`,
 		Example: `  penstock definitions
   penstock definitions workflow -o json`,
 		ValidArgs: workflows.Kinds(),
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			if len(arg) > 0 && canonicalKind(arg[0]) == "" {
-				return usagef("there is no kind %q; the kinds are %s", arg[0], strings.Join(workflows.Kinds(), ", "))
+				return usagef("unknown kind %q; valid kinds are %s", arg[0], strings.Join(workflows.Kinds(), ", "))
 			}
 			list, err := fetch[events.Definitions](cmd.Context(), a, events.VerbDefinitions, nil)
 			if err != nil {
@@ -48,10 +48,10 @@ wrote that commit or applied the definition.`,
 func (a *app) printDefinitions(list []events.Definition, filtered bool) {
 	if len(list) == 0 {
 		if filtered {
-			a.printNote("no definitions of that kind are in force")
+			a.printNote("no active definitions of that kind")
 			return
 		}
-		a.printNote("no definitions are in force\nhint: penstock init creates some, penstock apply -f DIR puts them in force")
+		a.printNote("no active definitions\nhint: create some with penstock init, then apply them with penstock apply -f DIR")
 		return
 	}
 	t := table{header: []string{"KIND", "NAME", "DIGEST", "FILE", "SOURCE", "COMMIT", "AUTHOR"}}
@@ -99,15 +99,15 @@ func findWorkflow(c *workflows.Catalog, name, where string) (*workflows.Workflow
 	case name == "" && len(names) == 1:
 		return c.Workflows[names[0]], nil
 	case len(names) == 0:
-		return nil, &failure{exitCode: exitNotFound, code: events.CodeNotFound, message: "there is no workflow in " + where}
+		return nil, &failure{exitCode: exitNotFound, code: events.CodeNotFound, message: "no workflow found in " + where}
 	case name == "":
-		return nil, usagef("%s holds %s: %s", where, formatCount(len(names), "workflow"), strings.Join(names, ", ")).withHint("choose one with --name")
+		return nil, usagef("%s contains %s: %s", where, formatCount(len(names), "workflow"), strings.Join(names, ", ")).withHint("choose one with --name")
 	}
-	f := &failure{exitCode: exitNotFound, code: events.CodeNotFound, message: "there is no workflow " + name + " in " + where}
+	f := &failure{exitCode: exitNotFound, code: events.CodeNotFound, message: "workflow " + name + " not found in " + where}
 	if near := workflows.Nearest(name, names); near != "" {
 		return nil, f.withHint("did you mean %s?", near)
 	}
-	return nil, f.withHint("there are %s", strings.Join(names, ", "))
+	return nil, f.withHint("available workflows: %s", strings.Join(names, ", "))
 }
 
 // loadWorkflow returns the workflow that arg refers to and the definition set that
@@ -122,7 +122,7 @@ func (a *app) loadWorkflow(ctx context.Context, arg, name string) (*workflows.Wo
 		return w, set, err
 	}
 	if name != "" && name != arg {
-		return nil, nil, usagef("--name is for a file that holds several workflows; %s is no file", arg)
+		return nil, nil, usagef("--name selects a workflow in a file, but %s is not a file", arg)
 	}
 	docs, err := a.fetchActiveDocuments(ctx)
 	if err != nil {
@@ -130,7 +130,7 @@ func (a *app) loadWorkflow(ctx context.Context, arg, name string) (*workflows.Wo
 	}
 	set, problems := parse.LookAt(docs)
 	a.printProblems(problems)
-	w, err := findWorkflow(set.Catalog(), arg, "what is in force")
+	w, err := findWorkflow(set.Catalog(), arg, "the active definitions")
 	return w, set, err
 }
 

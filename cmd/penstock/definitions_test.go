@@ -76,7 +76,7 @@ func TestGraph_ActiveWorkflowAndRunPath(t *testing.T) {
 	if got := runCLI(t, "graph", "--run", "k3f9"); strings.Contains(got.out, "is here") || !strings.Contains(got.out, "class build,verify,approve,production,released visited") {
 		t.Errorf("a run that has ended: %s%s", got.out, got.stderr)
 	}
-	if got := runCLI(t, "graph", "other", "--run", "k3f9"); got.code != exitUsage || !strings.Contains(got.stderr, "is one of checkout-release, not of other") {
+	if got := runCLI(t, "graph", "other", "--run", "k3f9"); got.code != exitUsage || !strings.Contains(got.stderr, "belongs to workflow checkout-release, not other") {
 		t.Errorf("the run of another workflow: %+v", got)
 	}
 	if got := runCLI(t, "graph", "chekout-release"); got.code != exitNotFound || !strings.Contains(got.stderr, "did you mean checkout-release?") {

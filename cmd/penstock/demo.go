@@ -15,20 +15,21 @@ func (a *app) demoCommand() *cobra.Command {
 	var o demo.Options
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Watch Penstock take a real service to production",
+		Short: "Watch Penstock deploy a real service to production",
 		Long: `Starts a server and workers, creates a Git repository with a small HTTP service,
-and takes several commits to production: builds, tests, gates, approvals,
-canaries under traffic, an engine that is killed midway, a bad version that a
-person rolls back, and a late event that deploys nothing. It needs git and the go
-command, but no network, containers or fixed ports.
+and takes several commits to production. It shows builds, tests, gates,
+approvals, canaries under traffic, an engine killed in the middle of a run, a
+manual rollback of a bad version, and a late event that deploys nothing. It
+requires git and go, but no network, containers or fixed ports.
 
-On a terminal it asks once how to approve; --yes approves everything. All files
-are in a temporary directory that is removed at the end, and no process keeps
-running. With --keep the data stays, and a server with a web console that shows it.
-The exit code is 1 if something does not work as described.`,
+On a terminal, it asks once how to approve; --yes approves everything. All files
+are in a temporary directory, which is removed at the end, and all processes are
+stopped. --keep keeps the data and leaves a server running so that you can
+explore it in the web console. The exit code is 1 if something does not work as
+described.`,
 		Example: `  penstock demo
-  penstock demo --yes          by itself, for CI
-  penstock demo --yes --keep   and leave a server, to look around in its web console`,
+  penstock demo --yes          no prompts, for CI
+  penstock demo --yes --keep   also leave a server running, to explore the web console`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			self, err := os.Executable()
 			if err != nil {
@@ -41,7 +42,7 @@ The exit code is 1 if something does not work as described.`,
 		Annotations: map[string]string{outputsAnnotation: "text"},
 	}
 	cmd.Flags().BoolVarP(&o.Yes, "yes", "y", false, "approve everything without asking")
-	cmd.Flags().BoolVar(&o.Keep, "keep", false, "keep the data, and a server that shows it")
+	cmd.Flags().BoolVar(&o.Keep, "keep", false, "keep the data and leave a server running")
 	return cmd
 }
 

@@ -145,14 +145,14 @@ func TestDemo_TwoConcurrentRunsComplete(t *testing.T) {
 	for i := range outs {
 		said := outs[i].String()
 		for _, want := range []string{
-			"test and scan were published together",
-			"the engine refuses her approval: ana wrote this change",
-			"quorum does not hold: 2 more release-manager",
-			"ran next to the old one",
+			"test and scan were queued in parallel",
+			"the engine denies her approval: ana wrote this change",
+			"quorum fails: 2 more release-manager",
+			"ran alongside the old one",
 			"the gate stopped a failing test",
 			"it never became healthy and was removed",
-			"the run continued where it was",
-			"the router's figures took it back after",
+			"the run resumed where it left off",
+			"the router's metrics triggered a rollback after",
 			"production is back on v6",
 			"staging is untouched and still serves v7",
 			"the late event deployed nothing",
@@ -169,7 +169,7 @@ func TestDemo_TwoConcurrentRunsComplete(t *testing.T) {
 			t.Errorf("demo %d writes for a terminal, where there is none", i+1)
 		}
 	}
-	if !strings.Contains(outs[1].String(), "this is no terminal") {
+	if !strings.Contains(outs[1].String(), "not a terminal") {
 		t.Error("the demo does not say that it asks nothing")
 	}
 	checkDemoCleanedUp(t, dir)
@@ -188,13 +188,13 @@ func TestDemo_InteractiveChoices(t *testing.T) {
 	defer cancel()
 	enough := errors.New("enough")
 	ctx, stop := context.WithCancelCause(ctx)
-	out := &outputWatcher{trigger: "production answers with v1", onMatch: func() { stop(enough) }}
+	out := &outputWatcher{trigger: "production serves v1", onMatch: func() { stop(enough) }}
 	err := demo.Run(ctx, demo.Options{In: strings.NewReader("x\na\nw\nr\n"), Out: out, Terminal: true, Executable: penstock, Command: "penstock"})
 	if !errors.Is(err, enough) {
 		t.Errorf("the demo ended with %v\n%s", err, out)
 	}
 	said := out.String()
-	for _, want := range []string{"What now?", "m, a, w, r or q?", "ana cannot decide: ana wrote this change", "cannot:  ana wrote this change",
+	for _, want := range []string{"What do you want to do?", "m, a, w, r or q?", "ana cannot decide: ana wrote this change", "excluded: ana wrote this change",
 		"marta decided: rejected", "the same commit is pushed again", "li decided: approved"} {
 		before, after, ok := strings.Cut(said, want)
 		if !ok {
@@ -225,7 +225,7 @@ func TestDemo_KeepLeavesServerRunning(t *testing.T) {
 	out := &outputWatcher{}
 	err := demo.Run(t.Context(), demo.Options{In: strings.NewReader("q\n"), Out: out, Terminal: true, Executable: penstock, Command: "penstock", Keep: true})
 	said := out.String()
-	end := regexp.MustCompile(`(?s)in a browser.*?(http://\S+)/signin\?to=(/runs/\S+)#(\S+).*\n +kill (\d+)\n`).FindStringSubmatch(said[strings.LastIndex(said, "the server goes on")+1:])
+	end := regexp.MustCompile(`(?s)in a browser.*?(http://\S+)/signin\?to=(/runs/\S+)#(\S+).*\n +kill (\d+)\n`).FindStringSubmatch(said[strings.LastIndex(said, "the server is still running")+1:])
 	if err != nil || end == nil {
 		t.Fatalf("%v\n%s", err, said)
 	}
@@ -238,7 +238,7 @@ func TestDemo_KeepLeavesServerRunning(t *testing.T) {
 	}
 	defer answer.Body.Close()
 	page, err := io.ReadAll(answer.Body)
-	if err != nil || answer.StatusCode != 200 || answer.Request.URL.Path != end[2] || !strings.Contains(string(page), "shop: sell things") {
+	if err != nil || answer.StatusCode != 200 || answer.Request.URL.Path != end[2] || !strings.Contains(string(page), "shop: add the shop") {
 		t.Errorf("%v: %s leads to %s:\n%s", err, end[2], answer.Status, page)
 	}
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {

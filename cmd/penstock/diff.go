@@ -26,20 +26,20 @@ func (a *app) diffCommand() *cobra.Command {
 	var environments bool
 	cmd := &cobra.Command{
 		Use:   "diff OLD NEW | diff -f FILE|DIR|- | diff --environment ENVIRONMENT ENVIRONMENT",
-		Short: "Explain what a change of definitions means, or what differs between two environments",
+		Short: "Explain the effects of a definition change, or compare two environments",
 		Long: `Compares definitions and explains each difference in one line. Changes that
-weaken something come first, marked "! weaker": an approval that needs fewer
-people, a removed gate, a way around one, a wider window. A rewritten rule is
-reported as changed; compare it yourself. Comments, the order of keys and
-descriptions are ignored.
+weaken a safeguard come first and are marked "! weaker": for example, an
+approval that needs fewer people, a removed or bypassed gate, or a wider
+deployment window. A rewritten rule is reported as changed; review it yourself.
+Comments, key order and descriptions are ignored.
 
 Two files or folders are compared without a server. -f compares files with the
-definitions in force, as penstock apply would change them.
+active definitions and shows what penstock apply would change.
 
---environment compares two environments: what is deployed, target, configuration,
-references to secrets, rules and windows.
+--environment compares two environments: deployed version, target,
+configuration, secret references, rules and deployment windows.
 
-The exit code is 0 if both mean the same, 1 if they differ, and 2 or more for
+The exit code is 0 if both are equivalent, 1 if they differ, and 2 or higher for
 errors.`,
 		Example: `  penstock diff release.yaml release.new.yaml
   penstock diff -f penstock/ || penstock apply -f penstock/
@@ -48,11 +48,11 @@ errors.`,
 		Args: func(cmd *cobra.Command, arg []string) error {
 			switch {
 			case environments && (len(files) > 0 || len(arg) != 2):
-				return usagef("penstock diff --environment needs the names of two environments, and nothing else").withHint("penstock diff --environment staging production")
+				return usagef("penstock diff --environment requires exactly two environment names and no files").withHint("penstock diff --environment staging production")
 			case len(files) > 0 && len(arg) > 0:
-				return usagef("penstock diff -f compares with the definitions in force; remove %s", arg[0])
+				return usagef("penstock diff -f compares with the active definitions and takes no arguments; remove %s", arg[0])
 			case len(files) == 0 && len(arg) != 2:
-				return usagef("penstock diff needs OLD and NEW, or -f FILE").withHint("penstock diff -f penstock/")
+				return usagef("penstock diff requires OLD and NEW, or -f FILE").withHint("penstock diff -f penstock/")
 			}
 			return nil
 		},
@@ -73,7 +73,7 @@ errors.`,
 			return a.printDefinitionDiff(compare.Catalogs(before, after))
 		},
 	}
-	cmd.Flags().StringArrayVarP(&files, "filename", "f", nil, "`FILE` or directory to compare with the definitions in force, - for stdin; repeatable")
+	cmd.Flags().StringArrayVarP(&files, "filename", "f", nil, "`FILE` or directory to compare with the active definitions, - for stdin; repeatable")
 	cmd.Flags().BoolVar(&environments, "environment", false, "compare two environments")
 	return cmd
 }
@@ -121,7 +121,7 @@ func (a *app) loadCatalogsToCompare(cmd *cobra.Command, files, arg []string) (be
 }
 
 func unreadableDefinitionsError() error {
-	return &failure{exitCode: exitUsage, code: "invalid", message: "some definitions cannot be read, so nothing is compared"}
+	return &failure{exitCode: exitUsage, code: "invalid", message: "cannot compare: some definitions are unreadable or invalid"}
 }
 
 func (a *app) printDefinitionDiff(changes []compare.Change) error {
@@ -180,7 +180,7 @@ func (a *app) diffEnvironments(ctx context.Context, names []string) error {
 	var live [2]events.EnvironmentView
 	for i, name := range names {
 		if catalog.Environments[name] == nil {
-			return (&failure{exitCode: exitUsage, code: events.CodeNotFound, message: "there is no environment " + name}).withHint("penstock environments lists them")
+			return (&failure{exitCode: exitUsage, code: events.CodeNotFound, message: "environment " + name + " not found"}).withHint("run penstock environments to list them")
 		}
 		names[i] = catalog.Called(name)
 		for _, e := range list.Environments {

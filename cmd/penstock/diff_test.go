@@ -49,7 +49,7 @@ func TestDiff_Environments(t *testing.T) {
 	if got := runCLI(t, "diff", "--environment", "live", "production"); got.code != exitOK || got.out != "" {
 		t.Errorf("one environment by two names: %+v", got)
 	}
-	if got := runCLI(t, "diff", "--environment", "live", "qa"); got.code != exitUsage || !strings.Contains(got.stderr, "no environment qa") {
+	if got := runCLI(t, "diff", "--environment", "live", "qa"); got.code != exitUsage || !strings.Contains(got.stderr, "environment qa not found") {
 		t.Errorf("an environment that is not there: %+v", got)
 	}
 	if got := runCLI(t, "diff", "--environment", "live"); got.code != exitUsage {

@@ -40,7 +40,7 @@ func TestCLIPage_ListsCommandsAndFlags(t *testing.T) {
 				rows = append(rows, commandRows(c, "penstock ")...)
 			}
 		}
-		text.WriteString("### " + strings.TrimSuffix(g.Title, ":") + "\n\n" + pages.Table([]string{"command", "what it does", "flags"}, rows...) + "\n")
+		text.WriteString("### " + strings.TrimSuffix(g.Title, ":") + "\n\n" + pages.Table([]string{"command", "description", "flags"}, rows...) + "\n")
 	}
 	pages.Holds(t, "docs/cli.md", "commands", text.String(), *update)
 }
@@ -55,7 +55,7 @@ func commandRows(c *cobra.Command, before string) (rows [][]string) {
 	holds := isParentCommand(c)
 	switch {
 	case c.CommandPath() == "penstock completion":
-		return [][]string{{"`penstock completion SHELL`", "Print completion for bash, zsh, fish or powershell; it knows runs and workflows", ""}}
+		return [][]string{{"`penstock completion SHELL`", "Print a completion script for bash, zsh, fish or powershell; it also completes runs and workflows", ""}}
 	case !holds:
 		var flags []string
 		c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
@@ -85,7 +85,7 @@ func commandRows(c *cobra.Command, before string) (rows [][]string) {
 	for i := range rows {
 		if kinds != "" {
 			rows[i][0] = strings.Replace(rows[i][0], " auth "+bus.KindWorker+" ", " auth "+kinds[1:]+" ", 1)
-			rows[i][1] = strings.Replace(rows[i][1], " of workers", " of one kind", 1)
+			rows[i][1] = strings.Replace(rows[i][1], "List worker credentials", "List the credentials of one kind", 1)
 		}
 	}
 	return rows

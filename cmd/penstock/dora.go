@@ -17,14 +17,15 @@ func (a *app) doraCommand() *cobra.Command {
 	var since, until string
 	c := &cobra.Command{
 		Use:   "dora",
-		Short: "Show how often, how fast and how safely changes reach production",
-		Long: `Shows the five measures of DORA for each environment: deployments, time from commit
-to live, failed deployments, time to recovery, and rework. Below that it shows where
-the time of the changes went: people, queues (locks, windows, holds, workers) or tasks.
+		Short: "Show DORA metrics for each environment",
+		Long: `Shows the five DORA metrics for each environment: deployment frequency, lead
+time from commit to live, failed deployments, time to restore, and rework. A
+second table shows where changes spent their time: waiting for people, in queues
+(locks, deployment windows, holds, workers) or in tasks.
 
---by week shows the weeks of one environment, or of production as a whole. A period
-of days begins at midnight in UTC, and weeks begin on Monday in the --zone.
-docs/measures.md says how each figure is counted.`,
+--by week shows weekly metrics for one environment, or for all of production. A
+period in days starts at midnight UTC, and weeks start on Monday in --zone.
+docs/measures.md explains how each metric is calculated.`,
 		Example: `  penstock dora
   penstock dora --environment production --since 12w --by week
   penstock dora --service checkout --since 2026-10-01 --until 2026-12-31 -o csv > checkout.csv`,
@@ -46,7 +47,7 @@ docs/measures.md says how each figure is counted.`,
 	f.StringVar(&since, "since", "90d", "`LENGTH` of the period (90d, 12w), or its first day")
 	f.StringVar(&until, "until", "", "last `DAY` of the period (default today)")
 	f.StringVar(&q.By, "by", "", "`week`: show each week")
-	f.StringVar(&q.Zone, "zone", "", "time `ZONE` in which weeks begin, such as Europe/Stockholm (default UTC)")
+	f.StringVar(&q.Zone, "zone", "", "time `ZONE` in which weeks start, such as Europe/Stockholm (default UTC)")
 	_ = c.RegisterFlagCompletionFunc("by", cobra.FixedCompletions([]string{"week"}, cobra.ShellCompDirectiveNoFileComp))
 	return c
 }
@@ -64,12 +65,12 @@ func (a *app) printDORAMetrics(m events.Measures) error {
 	}
 	zone := reportTimeZone(m)
 	fmt.Fprintf(a.stdout, "%s to %s\n\n", m.From.In(zone).Format(time.DateOnly), m.To.In(zone).Format(time.DateOnly))
-	t := table{header: []string{"SERVICE", "ENVIRONMENT", "DEPLOYMENTS", "COMMIT TO LIVE", "FAILED", "RECOVERY", "REWORK"}}
+	t := table{header: []string{"SERVICE", "ENVIRONMENT", "DEPLOYMENTS", "LEAD TIME", "FAILED", "TIME TO RESTORE", "REWORK"}}
 	for _, e := range m.Environments {
 		t.addRow(append([]string{cmp.Or(e.Service, "–"), e.Environment}, doraMetricCells(e)...)...)
 	}
 	if len(m.Total.Weeks) > 0 {
-		t = table{header: append([]string{"WEEK", "BEGINS"}, t.header[2:]...)}
+		t = table{header: append([]string{"WEEK", "STARTS"}, t.header[2:]...)}
 		for _, w := range m.Total.Weeks {
 			t.addRow(append([]string{w.Week, w.Begins.In(zone).Format(time.DateOnly)}, doraMetricCells(w)...)...)
 		}
@@ -96,7 +97,7 @@ func doraMetricCells(m events.Measure) []string {
 	}
 	frequency := fmt.Sprint(m.Deployments)
 	if m.Week == "" && !m.Few {
-		frequency += fmt.Sprintf(" (%.3g a week)", m.PerWeek)
+		frequency += fmt.Sprintf(" (%.3g per week)", m.PerWeek)
 	}
 	return []string{frequency, formatMedian(m.LeadTime), formatDeploymentRatio(m.Failed, m.FailRate, m), formatMedian(m.Recovery), formatDeploymentRatio(m.Rework, m.ReworkRate, m)}
 }
@@ -107,7 +108,7 @@ func formatDeploymentRatio(n int, rate float64, m events.Measure) string {
 	}
 	text := fmt.Sprintf("%d of %d", n, m.Deployments)
 	if !m.Few {
-		text += fmt.Sprintf(" (%.0f %%)", rate*100)
+		text += fmt.Sprintf(" (%.0f%%)", rate*100)
 	}
 	return text
 }
@@ -119,7 +120,7 @@ func formatMedian(s events.Span) string {
 	}
 	text := formatRoundedDuration(time.Duration(s.Median) * time.Second)
 	if s.Few {
-		text += " (too few)"
+		text += " (small sample)"
 	}
 	return text
 }
@@ -154,7 +155,7 @@ func (a *app) printTimeSpent(m events.Measures) {
 	if len(t.rows) == 0 {
 		return
 	}
-	fmt.Fprintln(a.stdout, "\nWhere the time went: median, and the slowest tenth")
+	fmt.Fprintln(a.stdout, "\nTime spent (median, p90)")
 	t.print(a.stdout, "")
 }
 
@@ -176,18 +177,18 @@ func (a *app) printDORACaveats(m events.Measures) {
 		started, never, untimed = started+e.FromStart, never+e.NeverLive, untimed+e.UntimedCommits
 	}
 	if started > 0 {
-		a.printNote("%s counted from the start of the run: no build reported when the commit was made", formatCount(started, "lead time"))
+		a.printNote("%s measured from the start of the run, because no build reported a commit time", formatCount(started, "lead time"))
 	}
 	if untimed > 0 {
-		a.printNote("lead time omits %s whose time no build reported, so the real value may be longer", formatCount(untimed, "older commit"))
+		a.printNote("lead time omits %s with no reported commit time, so the actual value may be longer", formatCount(untimed, "older commit"))
 	}
 	if never > 0 {
-		a.printNote("%s failed without changing anything; these are not deployments", formatCount(never, "attempt"))
+		a.printNote("%s failed without changing anything and did not count as deployments", formatCount(never, "attempt"))
 	}
 	if m.Hidden > 0 {
-		a.printNote("%s omitted: you have no permission to read their runs", formatCount(m.Hidden, "deployment"))
+		a.printNote("%s omitted: you do not have permission to read their runs", formatCount(m.Hidden, "deployment"))
 	}
 	if m.Pending > 0 {
-		a.printNote("%s not counted yet; repeat the command in a moment", formatCount(m.Pending, "run"))
+		a.printNote("%s not counted yet; try again in a moment", formatCount(m.Pending, "run"))
 	}
 }

@@ -28,12 +28,12 @@ func TestDora_PrintsMetrics(t *testing.T) {
 	got := runCLI(t, "dora", "--since", "2w", "--zone", "Europe/Stockholm", "-e", "production")
 	want := `2025-12-02 to 2026-03-02
 
-SERVICE  ENVIRONMENT  DEPLOYMENTS       COMMIT TO LIVE  FAILED         RECOVERY       REWORK
-shop     production   41 (3.19 a week)  5h20m           2 of 41 (5 %)  18m (too few)  1 of 41 (2 %)
-–        new          3                 2d 8h (too few)  1 of 3        –              0
+SERVICE  ENVIRONMENT  DEPLOYMENTS       LEAD TIME  FAILED  TIME TO RESTORE  REWORK
+shop     production   41 (3.19 per week)  5h20m  2 of 41 (5%)  18m (small sample)  1 of 41 (2%)
+–        new          3                 2d 8h (small sample)  1 of 3        –              0
 –        unused       none              –               –              –              –
 
-Where the time went: median, and the slowest tenth
+Time spent (median, p90)
 WORKFLOW  STATE    ENVIRONMENT  PEOPLE      QUEUE  TASKS
 release   approve  production   2h51m, 18h  –      –
 release   build    –            –           –      45s
@@ -48,7 +48,7 @@ release   build    –            –           –      45s
 	if diff := cmp.Diff(squeeze(want), squeeze(got.out)); diff != "" || got.code != 0 {
 		t.Errorf("exit %d (-want +got):\n%s", got.code, diff)
 	}
-	for _, text := range []string{"2 lead times counted", "1 attempt failed", "3 deployments omitted", "1 run not counted yet"} {
+	for _, text := range []string{"2 lead times measured", "1 attempt failed", "3 deployments omitted", "1 run not counted yet"} {
 		if !strings.Contains(got.stderr, text) {
 			t.Errorf("nothing says %q:\n%s", text, got.stderr)
 		}

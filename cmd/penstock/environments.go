@@ -15,13 +15,13 @@ func (a *app) environmentsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "environments",
 		Aliases: []string{"environment", "env"},
-		Short:   "List environments: what is deployed, who has the lock, who waits",
-		Long: `Lists environments. RUNNING shows how many instances are healthy, as a worker
-beside them sees it. After "!" it says what has differed from the deployment for
-a minute: nothing runs, another artifact runs, instances are not healthy, or somebody has
-changed something else. "restart due" means that the target, config or secret
-references changed after the last deployment. BEHIND compares an environment with
-the ones that it promotes from.`,
+		Short:   "List environments with their deployments, locks and queues",
+		Long: `Lists environments. RUNNING shows how many instances are healthy, as reported by
+a worker. "!" marks drift that has lasted for a minute: nothing is running, a
+different artifact is running, instances are unhealthy, or something else was
+changed outside of Penstock. "restart due" means that the target, config or
+secret references changed after the last deployment. BEHIND compares an
+environment with the ones that it promotes from.`,
 		Example: `  penstock environments
   penstock environments -o json | jq '.environments[] | {name, url}'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -58,7 +58,7 @@ func (a *app) printEnvironments(list events.Environments) {
 func formatInstanceHealth(e events.EnvironmentView) string {
 	switch {
 	case e.Instances > 0 && e.Restarts > 1:
-		return fmt.Sprintf("%d/%d, restarts again and again (%d times)", e.Healthy, e.Instances, e.Restarts)
+		return fmt.Sprintf("%d/%d, crash looping (%d restarts)", e.Healthy, e.Instances, e.Restarts)
 	case e.Drift != "":
 		return "! " + e.Drift
 	case e.Instances == 0:
@@ -71,7 +71,7 @@ func formatInstanceHealth(e events.EnvironmentView) string {
 // when.
 func formatClosedReason(e events.EnvironmentView) string {
 	if e.Undefined {
-		return "its definition is gone"
+		return "definition removed"
 	}
 	if e.Closed == "" || e.Until == nil {
 		return e.Closed
@@ -83,11 +83,11 @@ func (a *app) stopCommand() *cobra.Command {
 	return a.stopOrRemoveCommand(events.StopEnvironment{}, &cobra.Command{
 		Use:   "stop ENVIRONMENT",
 		Short: "Stop the application in an environment",
-		Long: `Stops the application in an environment. penstock environments restart starts it
-again. A new run of the workflow that deployed it does this, so rules, windows
-and the lock apply as for a deployment. This needs the permissions run.start and
-run.retry.`,
-		Example: `  penstock environments stop staging --reason "nobody needs it over the holidays"`,
+		Long: `Stops the application in an environment. To start it again, run penstock
+environments restart. The stop is a new run of the workflow that deployed the
+application, so rules, deployment windows and the lock apply. This requires the
+run.start and run.retry permissions.`,
+		Example: `  penstock environments stop staging --reason "not needed over the holidays"`,
 	})
 }
 
@@ -108,8 +108,8 @@ func (a *app) stopOrRemoveCommand(req events.StopEnvironment, cmd *cobra.Command
 	cmd.RunE = func(cmd *cobra.Command, arg []string) error {
 		req.ID, req.Environment = newCommandID(), arg[0]
 		return fetchAndPrint(cmd.Context(), a, events.VerbEnvStop, req, func(run events.RunView) {
-			fmt.Fprintf(a.stdout, "run %s does it: %s\n", oneLine(run.ID), oneLine(run.Title))
-			a.printNote("hint: penstock watch %s shows the progress", run.ID)
+			fmt.Fprintf(a.stdout, "started run %s: %s\n", oneLine(run.ID), oneLine(run.Title))
+			a.printNote("hint: to follow the run: penstock watch %s", run.ID)
 		})
 	}
 	return withReasonFlag(cmd, &req.Reason)
@@ -119,14 +119,14 @@ func (a *app) unlockCommand() *cobra.Command {
 	f := events.FreeEnvironment{}
 	return withReasonFlag(&cobra.Command{
 		Use:   "free ENVIRONMENT",
-		Short: "Free the lock after a deployment with unknown result",
-		Long: `Frees the lock of an environment after a run ended without knowing what is
-deployed there, so that the next run can deploy. Check the environment first:
-this command repairs nothing. The decision is recorded.`,
-		Example: `  penstock environments free production --reason "checked by hand, the old release runs"`,
+		Short: "Unlock an environment after a deployment with an unknown result",
+		Long: `Unlocks an environment after a run ended without knowing what is deployed there,
+so that the next run can deploy. Check the environment first: this command does
+not repair anything. The unlock is recorded.`,
+		Example: `  penstock environments free production --reason "checked manually; the old release is running"`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			f.ID, f.Environment = newCommandID(), arg[0]
-			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvFree, f.Environment, "is free", f)
+			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvFree, f.Environment, "is unlocked", f)
 		},
 	}, &f.Reason)
 }
@@ -136,12 +136,11 @@ func (a *app) holdCommand() *cobra.Command {
 	until := ""
 	cmd := &cobra.Command{
 		Use:   "hold ENVIRONMENT",
-		Short: "Keep new deployments out, for example during an incident",
-		Long: `Keeps new deployments out of an environment until the hold ends: at a given
-time, or with penstock environments unhold. The deployed application keeps
-running, and a deployment that has started continues. Waiting runs show the
-reason.`,
-		Example: `  penstock environments hold production --reason "the incident first"
+		Short: "Block new deployments, for example during an incident",
+		Long: `Blocks new deployments to an environment until a given time, or until you run
+penstock environments unhold. The deployed application keeps running, and a
+deployment in progress continues. Waiting runs show the reason.`,
+		Example: `  penstock environments hold production --reason "incident in progress"
   penstock environments hold production --until 2h --reason "database maintenance"`,
 		RunE: func(cmd *cobra.Command, arg []string) (err error) {
 			if until != "" {
@@ -150,11 +149,11 @@ reason.`,
 				}
 			}
 			h.ID, h.Environment = newCommandID(), arg[0]
-			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvHold, h.Environment, "is held", h)
+			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvHold, h.Environment, "is on hold", h)
 		},
 	}
 	cmd.Flags().StringVar(&until, "until", "", "end the hold at this `TIME`: 2026-11-23T18:00:00Z, or 2h for 2 hours from now")
-	cmd.Flags().StringVarP(&h.Reason, "reason", "m", "", "`TEXT` for the record, shown to waiting runs")
+	cmd.Flags().StringVarP(&h.Reason, "reason", "m", "", "reason `TEXT` to record and show on waiting runs")
 	return cmd
 }
 
@@ -162,13 +161,13 @@ func (a *app) unholdCommand() *cobra.Command {
 	h := events.HoldEnvironment{}
 	cmd := &cobra.Command{
 		Use:   "unhold ENVIRONMENT",
-		Short: "End the holds of an environment",
-		Long: `Ends all holds of an environment, or the one given by --hold. Waiting runs
-continue if windows and rules allow it.`,
+		Short: "Release the holds on an environment",
+		Long: `Releases all holds on an environment, or the one given by --hold. Waiting runs
+continue if deployment windows and rules allow it.`,
 		Example: `  penstock environments unhold production --reason "the incident is over"`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			h.ID, h.Environment = newCommandID(), arg[0]
-			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvUnhold, h.Environment, "is not held any more", h)
+			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvUnhold, h.Environment, "is no longer on hold", h)
 		},
 	}
 	cmd.Flags().StringVar(&h.Hold, "hold", "", "`ID` of a single hold, from penstock environments -o json")

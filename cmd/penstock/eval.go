@@ -27,22 +27,23 @@ func (a *app) evalCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "eval EXPRESSION",
 		Short: "Evaluate an expression on a run or a scenario",
-		Long: `Evaluates a CEL expression and shows its value and that of each part. It can
-read everything that any expression of the workflow can read. --environment adds
-what rules of that environment read.
+		Long: `Evaluates a CEL expression and shows its value and the value of each
+subexpression. It can use every variable available to the workflow's
+expressions. --environment adds the variables available to that environment's
+rules.
 
---run evaluates it on the current state of a run. --file plays a scenario,
-without a server, and evaluates it at the end, or --at a time after the start.
-Definitions are read from the folder of the file.`,
+--run evaluates it on the current state of a run. --file runs a scenario,
+without a server, and evaluates it at the end, or at the time after the start
+given by --at. Definitions are read from the file's directory.`,
 		Example: `  penstock eval 'verify.test.passed >= 9 * verify.test.failed' --run k3f9
   penstock eval 'approvals.map(a, a.user)' --file penstock/release_test.yaml --at 90m
   penstock eval 'run.authors' --file penstock/release_test.yaml --scenario 'second approver'`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			if (f.run == "") == (f.file == "") {
-				return usagef("penstock eval needs --run RUN or --file SCENARIO, one of them").withHint("%s", cmd.UseLine())
+				return usagef("penstock eval requires exactly one of --run RUN and --file SCENARIO").withHint("%s", cmd.UseLine())
 			}
 			if f.run != "" && (f.at != "" || f.scenario != "") {
-				return usagef("--at and --scenario need --file")
+				return usagef("--at and --scenario require --file")
 			}
 			if f.file != "" {
 				return a.evalScenario(f, arg[0])
@@ -56,10 +57,10 @@ Definitions are read from the folder of the file.`,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.run, "run", "", "evaluate on this `RUN`")
-	flags.StringVar(&f.file, "file", "", "evaluate on a scenario of this `FILE`")
+	flags.StringVar(&f.file, "file", "", "evaluate on a scenario in this `FILE`")
 	flags.StringVar(&f.scenario, "scenario", "", "part of the `NAME` of the scenario, if the file has several")
 	flags.StringVar(&f.at, "at", "", "`DURATION` after the start of the scenario (default: at its end)")
-	flags.StringVar(&f.environment, "environment", "", "add what rules of this `ENVIRONMENT` read: env, artifact")
+	flags.StringVar(&f.environment, "environment", "", "add the variables for the rules of this `ENVIRONMENT`: env, artifact")
 	return cmd
 }
 
@@ -74,9 +75,9 @@ func (a *app) evalScenario(f evalFlags, expression string) error {
 	info, err := os.Stat(f.file)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return usagef("%s: there is no such file", f.file)
+		return usagef("%s: no such file", f.file)
 	case err != nil || info.IsDir():
-		return usagef("%s: --file needs a file with a scenario", f.file)
+		return usagef("%s: --file must be a file that contains a scenario", f.file)
 	}
 	files, unread, err := a.readDefinitionFiles([]string{filepath.Dir(f.file)})
 	if err != nil {
@@ -94,7 +95,7 @@ func (a *app) evalScenario(f evalFlags, expression string) error {
 	}
 	c := set.Catalog()
 	if f.environment != "" && c.Environments[f.environment] == nil {
-		return usagef("there is no environment %q", f.environment)
+		return usagef("environment %q not found", f.environment)
 	}
 	p, problems := parse.Expression(c, c.Workflows[s.Spec.Workflow], expression)
 	if p == nil {
@@ -145,9 +146,9 @@ func (a *app) printEvaluation(e events.Evaluation) error {
 		return err
 	}
 	if e.Error != "" {
-		f := &failure{exitCode: exitFailed, code: "rule_error", message: "the expression has no value: " + stripControlChars(e.Error)}
+		f := &failure{exitCode: exitFailed, code: "rule_error", message: "cannot evaluate the expression: " + stripControlChars(e.Error)}
 		if name, ok := strings.CutPrefix(e.Error, "no such attribute(s): "); ok && (name == "env" || name == "artifact") {
-			return f.withHint("--environment ENVIRONMENT: %s is what the rules of an environment read", name)
+			return f.withHint("%s is available only to environment rules; add --environment ENVIRONMENT", name)
 		}
 		return f
 	}

@@ -26,11 +26,11 @@ func (a *app) followCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "follow",
 		Short: "Follow events, one line each",
-		Long: `Prints new events, one line each, until it is stopped. No event is lost if the
-connection breaks. With -o json each line is a CloudEvent in structured JSON.
+		Long: `Prints new events, one per line, until interrupted. No events are lost if the
+connection drops. With -o json, each line is a CloudEvent in structured JSON.
 
---type accepts full or short types (run.finished); a final * matches any rest
-(approval.*). --all starts with the oldest stored event, and with --run at the
+--type accepts full or short types (run.finished); a trailing * is a wildcard
+(approval.*). --all starts from the oldest stored event or, with --run, from the
 start of that run.`,
 		Example: `  penstock events follow
   penstock events follow --type 'approval.*' --type run.finished
@@ -54,7 +54,7 @@ start of that run.`,
 	f.StringVar(&o.Environment, "environment", "", "only events of this `ENVIRONMENT`")
 	f.Uint64Var(&o.After, "after", 0, "start after this `CURSOR`")
 	f.BoolVar(&all, "all", false, "start with the oldest stored event")
-	f.BoolVar(&cd, "cdevents", false, "print CDEvents, each as JSON, of those that have a meaning there")
+	f.BoolVar(&cd, "cdevents", false, "print events that have a CDEvents equivalent as CDEvents JSON")
 	_ = cmd.RegisterFlagCompletionFunc("type", cobra.FixedCompletions(shortEventTypes(), cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }

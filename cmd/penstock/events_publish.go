@@ -19,12 +19,12 @@ func (a *app) publishCommand() *cobra.Command {
 		Use:   "publish [FILE|-]",
 		Short: "Publish an event, for example to start a workflow",
 		Long: `Publishes a CloudEvent from FILE (structured JSON, "-" for stdin) or from flags.
-When the command returns, the event is stored. Publishing the same id and source
+When the command returns, the event is stored. Publishing the same ID and source
 again has no effect.
 
---data sets a field of the event's data; a dot separates levels (--data
+--data sets a field of the event's data; use dots for nested fields (--data
 repository.id=acme/shop). --data-json sets all data, as JSON or @FILE; --data
-overrides it. In this command --data is not the directory of a server: use
+overrides it. In this command, --data is not the server's data directory: use
 --credential, $PENSTOCK_CREDENTIAL or $PENSTOCK_DATA instead.`,
 		Example: `  penstock events publish event.json
   penstock events publish --type com.acme.change.merged --source git --data commit=$(git rev-parse HEAD)
@@ -59,7 +59,7 @@ var eventFlags = []string{"type", "source", "subject", "id", "data", "data-json"
 func (a *app) readEvent(cmd *cobra.Command, name string) (*events.Event, error) {
 	for _, flag := range eventFlags {
 		if cmd.Flag(flag).Changed {
-			return nil, usagef("%s: the event is in the file; --%s makes one of flags", name, flag)
+			return nil, usagef("%s: an event file cannot be combined with --%s", name, flag)
 		}
 	}
 	p, err := a.readFile(name)
@@ -68,9 +68,9 @@ func (a *app) readEvent(cmd *cobra.Command, name string) (*events.Event, error) 
 	}
 	e, err := events.Parse(map[string][]string{"Content-Type": {events.ContentType}}, p)
 	if err != nil {
-		hint := `the least that an event needs: {"specversion":"1.0","id":"1","source":"git","type":"com.acme.change.merged"}`
+		hint := `a minimal event: {"specversion":"1.0","id":"1","source":"git","type":"com.acme.change.merged"}`
 		if len(p) > events.MaxEventSize {
-			hint = "put what is large elsewhere and name the place in the event"
+			hint = "store large data elsewhere and reference it in the event"
 		}
 		return nil, usagef("%s: %s", name, strings.ReplaceAll(err.Error(), "\n", "; ")).withHint("%s", hint)
 	}
@@ -82,7 +82,7 @@ func (a *app) readEvent(cmd *cobra.Command, name string) (*events.Event, error) 
 
 func (a *app) buildEventFromFlags(e *events.Event, body string, pairs []string) error {
 	if e.Type == "" {
-		return usagef("penstock events publish needs FILE, or --type").
+		return usagef("penstock events publish requires FILE or --type").
 			withHint("penstock events publish --type com.acme.change.merged --source git --data commit=…")
 	}
 	e.ID, e.Time = cmp.Or(e.ID, newCommandID()), a.now().UTC()
@@ -104,7 +104,7 @@ func (a *app) buildEventFromFlags(e *events.Event, body string, pairs []string) 
 	var data any
 	if body != "" {
 		if err := events.DecodeJSON([]byte(body), &data); err != nil {
-			return usagef("--data-json: not JSON: %s", err)
+			return usagef("--data-json: invalid JSON: %s", err)
 		}
 		if err := events.KeysOnce([]byte(body)); err != nil {
 			return usagef("--data-json: %s", err)
@@ -116,7 +116,7 @@ func (a *app) buildEventFromFlags(e *events.Event, body string, pairs []string) 
 	}
 	object, ok := data.(map[string]any)
 	if !ok && data != nil {
-		return usagef("--data sets a field, and --data-json is no object")
+		return usagef("--data cannot set a field, because --data-json is not an object")
 	}
 	if object == nil {
 		object = map[string]any{}
@@ -135,14 +135,14 @@ func (a *app) buildEventFromFlags(e *events.Event, body string, pairs []string) 
 func setNestedField(object map[string]any, pair string) error {
 	path, text, ok := strings.Cut(pair, "=")
 	if !ok || path == "" {
-		return usagef("--data %q: want NAME=VALUE", pair).withHint("to name a server's data directory here: --credential DIR/%s", adminFile)
+		return usagef("invalid --data %q: use NAME=VALUE", pair).withHint("to use a server's data directory with this command: --credential DIR/%s", adminFile)
 	}
 	names := strings.Split(path, ".")
 	for _, name := range names[:len(names)-1] {
 		next, ok := object[name].(map[string]any)
 		if !ok {
 			if object[name] != nil {
-				return usagef("--data %q: %s is no object", pair, name)
+				return usagef("--data %q: %s is not an object", pair, name)
 			}
 			next = map[string]any{}
 			object[name] = next
@@ -166,12 +166,12 @@ func (a *app) publishEvent(cmd *cobra.Command, e *events.Event) error {
 	if err := a.conn.Publish(ctx, e); err != nil {
 		f := asFailure(cmd.Context(), err)
 		if errors.Is(err, errRequestTimeout) && f.exitCode == exitTimeout {
-			return f.withHint("it may be stored; publishing it again with --id %s is harmless\n%s", e.ID, f.hint)
+			return f.withHint("the event may have been stored; it is safe to publish it again with --id %s\n%s", e.ID, f.hint)
 		}
 		return f
 	}
 	return printResult(a, e, func(*events.Event) {
 		fmt.Fprintln(a.stdout, e.ID)
-		a.printNote("hint: to see what it started, or why nothing: penstock events follow --type 'event.*' --all")
+		a.printNote("hint: to see which runs it started, or why it started none: penstock events follow --type 'event.*' --all")
 	})
 }

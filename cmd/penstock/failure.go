@@ -65,18 +65,18 @@ func failureFromRefusal(r *bus.Refusal) *failure {
 		f.exitCode = exitNotFound
 		for thing, list := range map[string]string{"run": "runs", "environment": "environments"} {
 			if strings.HasPrefix(message, "there is no "+thing+" \"") {
-				f.hint = "penstock " + list + " lists those that there are"
+				f.hint = "run penstock " + list + " to list them"
 			}
 		}
 	case events.CodeDenied:
 		f.exitCode = exitDenied
 	case events.CodeFull:
-		f.hint = "nothing was stored; free space on the server's disk and try again"
+		f.hint = "nothing was stored; free up disk space on the server and try again"
 	case events.CodeStopped:
-		f.hint = "nothing was decided; an administrator can list the loss with penstock admin new-epoch,\n" +
-			"and continue with penstock admin new-epoch --all --reason TEXT"
+		f.hint = "the request was not processed; an administrator can list the lost records with penstock admin new-epoch\n" +
+			"and resume with penstock admin new-epoch --all --reason TEXT"
 	case events.CodeInternal:
-		f.hint = "see the server's log"
+		f.hint = "see the server log"
 	}
 	return f
 }
@@ -133,7 +133,7 @@ func (a *app) printFailure(f *failure) int {
 // signalError is the cause of a context that was canceled by a signal.
 type signalError struct{ os.Signal }
 
-func (s signalError) Error() string { return "got signal " + s.String() }
+func (s signalError) Error() string { return "received signal " + s.String() }
 
 // exitCodeForSignal returns the exit code of a command that s interrupted.
 func exitCodeForSignal(s os.Signal) int {

@@ -15,11 +15,11 @@ func (a *app) flagsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "flags",
 		Aliases: []string{"flag"},
-		Short:   "List feature flags: who gets them, since when, and what is switched off",
-		Long: `Lists feature flags. SHARE is the percentage of the users who get what is released.
-Of a flag that is off nobody gets it, and its share counts when it is on again.
-Below the table stand flags of which everybody has got the same for a month: programs
-need not ask for them any more.`,
+		Short:   "List feature flags and their rollout status",
+		Long: `Lists feature flags. SHARE is the percentage of users who get the released
+variant. While a flag is off, no users get it; its share applies again when it
+is turned on. Flags that have served the same value to all users for a month are
+listed below the table, because they can be removed from your code.`,
 		Example: `  penstock flags
   penstock flags -o json | jq -r '.flags[] | select(.debt) | .name'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -38,7 +38,7 @@ func (a *app) printFlags(list events.Flags) {
 	t := table{header: []string{"FLAG", "ENVIRONMENT", "SHARE", "SINCE", "BY RUN", "NOTE"}}
 	for _, f := range list.Flags {
 		for _, p := range f.Environments {
-			share := fmt.Sprintf("%d %%", p.Share)
+			share := fmt.Sprintf("%d%%", p.Share)
 			if p.Off != nil {
 				share = "off (" + share + ")"
 			}
@@ -57,13 +57,13 @@ func (a *app) printFlags(list events.Flags) {
 func formatFlagNote(flag string, p events.FlagPlaceView) string {
 	switch {
 	case p.Unfinished && p.Off == nil:
-		return "run " + p.Holder + " ended in the middle; penstock environments free " + workflows.FlagPlace(flag, p.Environment)
+		return "run " + p.Holder + " ended during the release; to unlock: penstock environments free " + workflows.FlagPlace(flag, p.Environment)
 	case p.Off != nil && p.Holder != "" && !p.Unfinished:
-		return joinWords("off since", formatTime(p.Off.At), "by", p.Off.By, quoteIfSet(p.Off.Reason)) + "; run " + p.Holder + " waits"
+		return joinWords("off since", formatTime(p.Off.At), "by", p.Off.By, quoteIfSet(p.Off.Reason)) + "; run " + p.Holder + " is waiting"
 	case p.Off != nil:
 		return joinWords("off since", formatTime(p.Off.At), "by", p.Off.By, quoteIfSet(p.Off.Reason))
 	case p.Holder != "":
-		return "run " + p.Holder + " releases it"
+		return "run " + p.Holder + " is releasing it"
 	}
 	return ""
 }
@@ -73,29 +73,30 @@ func (a *app) flagSwitchCommand(on bool) *cobra.Command {
 	verb, word := events.VerbFlagOff, "off"
 	cmd := &cobra.Command{
 		Use:   "off FLAG --environment ENVIRONMENT",
-		Short: "Give everybody the default of a flag, at once",
-		Long: `Gives everybody in an environment the default of a flag at once, whatever its share
-and its targeting say. A run that releases it waits until penstock flags on.`,
-		Example: `  penstock flags off new-checkout --environment production --reason "payments fail"`,
+		Short: "Turn off a flag for all users immediately",
+		Long: `Serves a flag's default value to all users in an environment immediately,
+regardless of its share and targeting. A run that is releasing the flag waits
+until you run penstock flags on.`,
+		Example: `  penstock flags off new-checkout --environment production --reason "payments are failing"`,
 	}
 	if on {
 		verb, word = events.VerbFlagOn, "on"
-		cmd.Use, cmd.Short = "on FLAG --environment ENVIRONMENT", "Switch on a flag that was switched off"
-		cmd.Long = `Gives users back what they had when the flag was switched off, and lets a run that
-releases it go on. To begin again with few users, start the release first: it gives
-the flag its first share, and waits.`
+		cmd.Use, cmd.Short = "on FLAG --environment ENVIRONMENT", "Turn a flag back on"
+		cmd.Long = `Restores the values that users had before the flag was turned off, and lets a
+waiting release continue. To start again with fewer users, start the release
+first: it sets the flag's initial share and then waits.`
 		cmd.Example = `  penstock flags on new-checkout --environment production --reason "the fix is deployed"`
 	}
 	cmd.RunE = func(cmd *cobra.Command, arg []string) error {
 		f.ID, f.Flag = newCommandID(), arg[0]
-		if err := a.sendEnvironmentCommand(cmd.Context(), verb, f.Flag+" in "+f.Environment, "is switched "+word, f); err != nil || a.output == "json" {
+		if err := a.sendEnvironmentCommand(cmd.Context(), verb, f.Flag+" in "+f.Environment, "is turned "+word, f); err != nil || a.output == "json" {
 			return err
 		}
 		a.printFlagSwitchEffect(cmd.Context(), f, on)
 		return nil
 	}
 	a.requireEnvironmentFlag(cmd, &f.Environment)
-	cmd.Flags().StringVarP(&f.Reason, "reason", "m", "", "`TEXT` for the record, and for those who want to release the flag")
+	cmd.Flags().StringVarP(&f.Reason, "reason", "m", "", "reason `TEXT` to record and show to users who release the flag")
 	return cmd
 }
 
@@ -108,13 +109,13 @@ func (a *app) printFlagSwitchEffect(ctx context.Context, f events.SwitchFlag, on
 			switch {
 			case flag.Name != f.Flag || p.Environment != f.Environment:
 			case on && p.Holder != "" && !p.Unfinished:
-				a.printNote("%d %% of the users get it, and run %s goes on with its release", p.Share, p.Holder)
+				a.printNote("the flag is on for %d%% of users, and run %s continues its release", p.Share, p.Holder)
 			case on:
-				a.printNote("%d %% of the users get it", p.Share)
+				a.printNote("the flag is on for %d%% of users", p.Share)
 			case p.Holder != "" && !p.Unfinished:
-				a.printNote("run %s, which releases it, waits until it is on again; penstock cancel gives the release up", p.Holder)
+				a.printNote("run %s is releasing the flag and waits until it is turned on; to abandon the release, use penstock cancel", p.Holder)
 			case p.Share > 0:
-				a.printNote("penstock flags on gives it back to %d %% of the users at once; to begin with fewer, start its release first", p.Share)
+				a.printNote("penstock flags on restores it for %d%% of users immediately; to start with fewer, start its release first", p.Share)
 			}
 		}
 	}
@@ -122,11 +123,11 @@ func (a *app) printFlagSwitchEffect(ctx context.Context, f events.SwitchFlag, on
 
 // requireEnvironmentFlag adds a required --environment flag to cmd.
 func (a *app) requireEnvironmentFlag(cmd *cobra.Command, environment *string) {
-	cmd.Flags().StringVarP(environment, "environment", "e", "", "the `ENVIRONMENT`")
+	cmd.Flags().StringVarP(environment, "environment", "e", "", "name of the `ENVIRONMENT`")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, arg []string) error {
 		if *environment == "" {
-			return usagef("%s needs --environment", cmd.CommandPath()).withHint("%s", cmd.UseLine())
+			return usagef("%s requires --environment", cmd.CommandPath()).withHint("%s", cmd.UseLine())
 		}
 		return run(cmd, arg)
 	}
@@ -137,10 +138,10 @@ func (a *app) flagEvalCommand() *cobra.Command {
 	var contextPairs []string
 	cmd := &cobra.Command{
 		Use:   "eval FLAG --environment ENVIRONMENT",
-		Short: "Show what a user gets of a flag, and why",
-		Long: `Shows what a user gets of a flag, and why. --context says what the program would say
-of the user; targetingKey is by what it tells users apart. Values that are JSON keep
-their type.`,
+		Short: "Evaluate a flag for a user and explain the result",
+		Long: `Shows the value of a flag for a user, and why. --context sets the user
+attributes that your program would send; targetingKey identifies the user. JSON
+values keep their type.`,
 		Example:           `  penstock flags eval new-checkout --environment production --context targetingKey=user-42 --context plan=beta`,
 		ValidArgsFunction: a.completeArgs(completeFlags),
 		RunE: func(cmd *cobra.Command, arg []string) error {
@@ -148,7 +149,7 @@ their type.`,
 			for _, pair := range contextPairs {
 				name, text, ok := strings.Cut(pair, "=")
 				if !ok || name == "" {
-					return usagef("--context %q is not NAME=VALUE", pair)
+					return usagef("invalid --context %q: use NAME=VALUE", pair)
 				}
 				var value any = text
 				if name != "targetingKey" && json.Valid([]byte(text)) {
@@ -166,7 +167,7 @@ their type.`,
 		},
 	}
 	a.requireEnvironmentFlag(cmd, &q.Environment)
-	cmd.Flags().StringArrayVarP(&contextPairs, "context", "c", nil, "something about the user as `NAME=VALUE`; repeatable")
+	cmd.Flags().StringArrayVarP(&contextPairs, "context", "c", nil, "a user attribute as `NAME=VALUE`; repeatable")
 	return cmd
 }
 

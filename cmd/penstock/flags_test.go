@@ -21,14 +21,14 @@ func TestFlags_ListSwitchAndEval(t *testing.T) {
 	f.stubResults(events.VerbFlagOff, nil)
 	got := runCLI(t, "flags", "off", "new-checkout", "--environment", "production", "--reason", "payments fail")
 	ask := lastRequest[events.SwitchFlag](f, events.VerbFlagOff)
-	if ask.ID == "" || ask.Flag != "new-checkout" || ask.Environment != "production" || ask.Reason != "payments fail" || got.out != "new-checkout in production is switched off (record 14)\n" {
+	if ask.ID == "" || ask.Flag != "new-checkout" || ask.Environment != "production" || ask.Reason != "payments fail" || got.out != "new-checkout in production is turned off (record 14)\n" {
 		t.Errorf("asked %+v, says %+v", ask, got)
 	}
-	if want := "run p2d4, which releases it, waits until it is on again; penstock cancel gives the release up\n"; got.stderr != want {
+	if want := "run p2d4 is releasing the flag and waits until it is turned on; to abandon the release, use penstock cancel\n"; got.stderr != want {
 		t.Errorf("says %q, want %q", got.stderr, want)
 	}
 	f.stubResults(events.VerbFlagOn, nil)
-	if got := runCLI(t, "flags", "on", "banner", "--environment", "production"); got.stderr != "100 % of the users get it\n" {
+	if got := runCLI(t, "flags", "on", "banner", "--environment", "production"); got.stderr != "the flag is on for 100% of users\n" {
 		t.Errorf("says %q", got.stderr)
 	}
 	f.stubResults(events.VerbFlagEval, events.FlagEvaluation{Variant: "on", Value: true, Why: "a rule holds"})

@@ -14,12 +14,12 @@ func (a *app) getCommand() *cobra.Command {
 	var exitStatus bool
 	cmd := &cobra.Command{
 		Use:   "get RUN",
-		Short: "Show a run: its state, its path and what it waits for",
-		Long: `Shows a run. RUN is its id or the beginning of the id, if that is unique. This
-works for every command with a RUN argument.`,
+		Short: "Show a run's state, history and what it is waiting for",
+		Long: `Shows a run. RUN is its ID or a unique prefix of the ID, here and in every other
+command with a RUN argument.`,
 		Example: `  penstock get k3f9
   penstock get k3f9 -o json | jq .path
-  penstock get k3f9 --exit-status    # 6 when it waits for people, 7 when it failed`,
+  penstock get k3f9 --exit-status    # 6 if it is waiting for user action, 7 if it failed`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			run, err := fetch[events.RunView](cmd.Context(), a, events.VerbGet, events.GetRun{Run: arg[0]})
 			if err == nil {
@@ -31,7 +31,7 @@ works for every command with a RUN argument.`,
 			return runExitStatus(run, true)
 		},
 	}
-	cmd.Flags().BoolVar(&exitStatus, "exit-status", false, "exit with 6 when the run waits for people, 7 if it did not succeed")
+	cmd.Flags().BoolVar(&exitStatus, "exit-status", false, "exit with 6 if the run is waiting for user action, 7 if it did not succeed")
 	return cmd
 }
 
@@ -74,7 +74,7 @@ func formatOrigin(o *events.Origin) string {
 	}
 	text := o.File
 	if o.Source != "" {
-		text = joinWords(o.File, "of "+o.Source)
+		text = joinWords(o.File, "in "+o.Source)
 	}
 	if o.Commit != "" {
 		text += " at " + shortCommit(o.Commit)
@@ -96,7 +96,7 @@ func sliceIfSet(s string) []string {
 }
 
 func (a *app) printRunPath(path []events.Step) {
-	t := table{header: []string{"STATE", "OUTCOME", "ENTERED", "TOOK", "RESULT"}}
+	t := table{header: []string{"STATE", "OUTCOME", "ENTERED", "DURATION", "RESULT"}}
 	for _, s := range path {
 		state, outcome, took := s.State, s.Outcome, ""
 		if s.Visit > 1 {
@@ -114,11 +114,11 @@ func (a *app) printRunPath(path []events.Step) {
 
 // printDecisions prints the decisions on a run's approvals, with each user's roles.
 func (a *app) printDecisions(list []events.DecisionView) {
-	t := table{header: []string{"STATE", "WHO", "SAID", "AS", "TIME", "COMMENT"}}
+	t := table{header: []string{"STATE", "USER", "DECISION", "ROLES", "TIME", "COMMENT"}}
 	for _, d := range list {
 		word := joinWords(d.Decision, prefixIfSet("to ", d.To))
 		if d.Stale {
-			word += ", of what has changed since"
+			word += " (stale: the content has changed)"
 		}
 		t.addRow(d.State, d.By, word, strings.Join(d.Roles, ", "), formatTime(d.At), d.Comment)
 	}
@@ -143,9 +143,9 @@ func (a *app) printTasks(tasks []events.TaskView) {
 func (a *app) printWaitReasons(waiting []events.WaitReason) {
 	for _, r := range waiting {
 		fmt.Fprintf(a.stdout, "\n%s: %s\n", oneLine(r.State), colorize(a.stdout, "waiting", oneLine(r.Summary)))
-		lines := []string{"rule", r.Rule, "missing", strings.Join(r.Missing, "; "), "have", strings.Join(r.Have, "; "),
-			"can", strings.Join(r.Can, ", "), "cannot", strings.Join(r.Cannot, "; "), "since", a.formatRelativeTime(r.Since, "ago"),
-			"until", a.formatRelativeTime(r.Until, "left"), "content", r.Content}
+		lines := []string{"rule", r.Rule, "missing", strings.Join(r.Missing, "; "), "received", strings.Join(r.Have, "; "),
+			"eligible", strings.Join(r.Can, ", "), "excluded", strings.Join(r.Cannot, "; "), "since", a.formatRelativeTime(r.Since, "ago"),
+			"deadline", a.formatRelativeTime(r.Until, "left"), "content", r.Content}
 		for _, next := range r.Next {
 			lines = append(lines, "try", next)
 		}
@@ -171,7 +171,7 @@ func (a *app) formatRelativeTime(t *time.Time, suffix string) string {
 func runExitStatus(r events.RunView, failIfWaiting bool) error {
 	switch {
 	case r.Status == "waiting" && failIfWaiting:
-		return (&failure{exitCode: exitWaiting, code: "waiting", message: "run " + r.ID + " waits for people in " + r.State}).
+		return (&failure{exitCode: exitWaiting, code: "waiting", message: "run " + r.ID + " is waiting for user action in state " + r.State}).
 			withHint("penstock why %s", r.ID)
 	case r.Status == "done" && r.Outcome == events.Superseded && r.Short != "":
 		return &failure{exitCode: exitRunFailed, code: "run_failed", message: "run " + r.ID + " ended: " + oneLine(r.Short)}

@@ -29,11 +29,11 @@ func (a *app) graphCommand() *cobra.Command {
 		Use:   "graph [WORKFLOW|FILE|DIR|-]",
 		Short: "Draw a workflow as Mermaid, DOT or SVG",
 		Long: `Draws a workflow with its states, transitions and outcomes. A file needs no
-server and may have errors. A name is a workflow in force. --run marks the path
-and the current state of a run, on the definition that the run uses.
+server and may contain errors. A name refers to an active workflow. --run
+highlights a run's path and current state, using that run's definition.
 
-Many forges and wikis show Mermaid as a picture, in a block marked mermaid. SVG
-is a stand-alone picture for light and dark pages.`,
+Many Git providers and wikis render Mermaid in a code block marked mermaid. SVG
+is a standalone image that works on light and dark pages.`,
 		Example: `  penstock graph release.yaml
   penstock graph release --format svg > release.svg
   penstock graph --run k3f9 --format svg > k3f9.svg
@@ -41,10 +41,10 @@ is a stand-alone picture for light and dark pages.`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			draw := graphRenderers[format]
 			if draw == nil {
-				return usagef("--format %q: penstock graph knows mermaid, dot, svg", format)
+				return usagef("invalid --format %q: use mermaid, dot or svg", format)
 			}
 			if len(arg) == 0 && run == "" {
-				return usagef("penstock graph needs WORKFLOW, FILE, DIR or -, or --run RUN").withHint("%s", cmd.UseLine())
+				return usagef("penstock graph requires WORKFLOW, FILE, DIR, - or --run RUN").withHint("%s", cmd.UseLine())
 			}
 			w, trace, err := a.loadGraphInput(cmd.Context(), strings.Join(arg, ""), run, name)
 			if err != nil {
@@ -55,7 +55,7 @@ is a stand-alone picture for light and dark pages.`,
 		},
 	}
 	cmd.Flags().StringVar(&format, "format", "mermaid", "`FORMAT`: mermaid, dot or svg")
-	cmd.Flags().StringVar(&run, "run", "", "mark the path of this `RUN`")
+	cmd.Flags().StringVar(&run, "run", "", "highlight the path of this `RUN`")
 	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the workflow, if a file has several")
 	_ = cmd.RegisterFlagCompletionFunc("format", cobra.FixedCompletions([]string{"mermaid", "dot", "svg"}, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
@@ -73,7 +73,7 @@ func (a *app) loadGraphInput(ctx context.Context, arg, run, name string) (w *wor
 	case arg != "" && isFileArg(arg):
 		w, _, err = a.loadWorkflow(ctx, arg, name)
 	case arg != "" && arg != view.Workflow:
-		err = usagef("run %s is one of %s, not of %s", view.ID, view.Workflow, arg)
+		err = usagef("run %s belongs to workflow %s, not %s", view.ID, view.Workflow, arg)
 	default:
 		w, err = a.fetchPinnedWorkflow(ctx, view)
 	}

@@ -24,11 +24,11 @@ func (a *app) healthcheckCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "healthcheck",
 		Short: "Check whether a server is ready, for containers",
-		Long: `Requests a URL once and exits with 0 if the answer is 200. It needs no
-credential and no shell, so it works as the health check of images built FROM
+		Long: `Requests a URL once and exits with 0 if the response status is 200. It needs no
+credential or shell, so it works as the health check of images built FROM
 scratch.`,
 		Example: `  penstock healthcheck
-  penstock healthcheck --url http://127.0.0.1:8222/healthz    a NATS server beside it`,
+  penstock healthcheck --url http://127.0.0.1:8222/healthz    check a local NATS server`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, cancel := context.WithTimeout(cmd.Context(), cmp.Or(max(a.timeout, 0), healthTimeout))
 			defer cancel()
@@ -39,7 +39,7 @@ scratch.`,
 			return printResult(a, map[string]string{"url": url, "answer": body}, func(map[string]string) { fmt.Fprintln(a.stdout, body) })
 		},
 	}
-	cmd.Flags().StringVar(&url, "url", url, "URL to request: /readyz, or /livez to check only that the process answers")
+	cmd.Flags().StringVar(&url, "url", url, "URL to request: /readyz, or /livez to check only that the process responds")
 	return cmd
 }
 
@@ -51,7 +51,7 @@ func checkHealth(ctx context.Context, url string) (string, error) {
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return "", fmt.Errorf("healthcheck: no answer: %w", err)
+		return "", fmt.Errorf("healthcheck: no response: %w", err)
 	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
@@ -65,7 +65,7 @@ func checkHealth(ctx context.Context, url string) (string, error) {
 				return "", err
 			}
 		}
-		return "", fmt.Errorf("healthcheck: %s answers %s: %s", url, resp.Status, text)
+		return "", fmt.Errorf("healthcheck: %s returned %s: %s", url, resp.Status, text)
 	}
 	return text, nil
 }

@@ -28,7 +28,7 @@ func TestHealthcheck_ExitCodes(t *testing.T) {
 		t.Errorf("not ready: exit %d, %q, %q", code, out, errs)
 	}
 	s.Close()
-	if code, _, errs := ask(s.URL + "/readyz"); code != exitFailed || !strings.Contains(errs, "no answer") {
+	if code, _, errs := ask(s.URL + "/readyz"); code != exitFailed || !strings.Contains(errs, "no response") {
 		t.Errorf("nobody there: exit %d, %q", code, errs)
 	}
 }

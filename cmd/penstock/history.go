@@ -20,8 +20,8 @@ func (a *app) historyCommand() *cobra.Command {
 		Short: "List the deployments of an environment",
 		Long: `Lists the deployments that went live in an environment, newest first, with their
 status and who started and approved them. KIND is deploy, downgrade, rollback,
-restart or stop. Artifacts that are marked as bad and break-glass access are
-listed below the table.`,
+restart or stop. Artifacts marked as bad and emergency overrides are listed
+below the table.`,
 		Example: `  penstock history production
   penstock history production --all
   penstock history production -o json | jq -r '.deployments[0].commit'`,
@@ -31,17 +31,17 @@ listed below the table.`,
 		},
 	}
 	cmd.Flags().IntVar(&q.Limit, "limit", 20, "maximum number of `DEPLOYMENTS`")
-	cmd.Flags().BoolVar(&q.All, "all", false, "also list deployments that are in progress, failed, or were undone by their run")
+	cmd.Flags().BoolVar(&q.All, "all", false, "also list deployments that are in progress, failed, or were rolled back by their run")
 	return cmd
 }
 
 func (a *app) printHistory(h events.History) {
 	if len(h.Deployments) == 0 {
 		if flag, in, ok := workflows.CutFlagPlace(h.Environment); ok {
-			a.printNote("no release of %s in %s has been completed yet; penstock flags says who gets it", oneLine(flag), oneLine(in))
+			a.printNote("no release of %s in %s has completed yet; run penstock flags to see its current share", oneLine(flag), oneLine(in))
 			return
 		}
-		a.printNote("nothing was deployed to %s yet", oneLine(h.Environment))
+		a.printNote("nothing has been deployed to %s yet", oneLine(h.Environment))
 		return
 	}
 	t := table{header: []string{"SINCE", "COMMIT", "ARTIFACT", "RUN", "STATUS", "KIND", "TITLE", "STARTED BY", "APPROVED BY"}}

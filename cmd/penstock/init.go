@@ -47,13 +47,13 @@ func (a *app) initCommand() *cobra.Command {
 		Short: "Create a workflow for the project in a directory",
 		Long: `Creates a workflow for the project in DIR (default: the current directory), with
 two environments, roles that include you, and a test, all in DIR/penstock. It
-recognises Go modules, Node packages, Dockerfiles, Python programs, Maven and
-Gradle projects and static sites. For other projects it writes commands to
-replace. Names begin with the name of the folder, or --name, so several projects
-can share a server. Existing files are never overwritten.
+recognizes Go modules, Node packages, Dockerfiles, Python programs, Maven and
+Gradle projects, and static sites. For other projects, it writes placeholder
+commands. All names are prefixed with the directory name or --name, so several
+projects can share a server. Existing files are never overwritten.
 
---from creates a starter workflow instead, with everything it needs and tests
-that cover it. --list lists them.`,
+--from creates a starter workflow instead, with its supporting definitions and
+tests. --list lists the starters.`,
 		Example: `  penstock init
   penstock init services/checkout --name checkout
   penstock init --image registry.acme.example/shop
@@ -69,13 +69,13 @@ that cover it. --list lists them.`,
 			}
 			switch {
 			case list && (from != "" || len(arg) > 0):
-				return usagef("penstock init --list only lists; leave out the rest")
+				return usagef("penstock init --list cannot be combined with DIR or --from")
 			case list || from == "list":
 				return a.printStarters()
 			case cmd.Flag("from").Changed && name != "":
-				return usagef("a starter workflow has its own name; leave out --name")
+				return usagef("--name cannot be combined with --from: a starter workflow has its own name")
 			case cmd.Flag("from").Changed && image != "":
-				return usagef("a starter workflow names its own artifacts; leave out --image")
+				return usagef("--image cannot be combined with --from: a starter workflow defines its own artifacts")
 			case cmd.Flag("from").Changed:
 				return a.initFromStarter(from, dir)
 			}
@@ -85,7 +85,7 @@ that cover it. --list lists them.`,
 			}
 			_, missing := os.Stat(filepath.Join(dir, "Dockerfile"))
 			if p.Image, p.Dockerfile = image, missing == nil; image != "" && !p.Dockerfile && p.Sort != "go" {
-				return usagef("--image: %s has no Dockerfile and no Go program to make an image of", dir)
+				return usagef("--image: %s has no Dockerfile or Go program to build an image from", dir)
 			}
 			server := a.queryRunningServer(cmd.Context())
 			if server != nil {
@@ -100,7 +100,7 @@ that cover it. --list lists them.`,
 				return err
 			}
 			if p.Dockerfile && image == "" && len(wrote) > 0 && docker.Answers(cmd.Context()) {
-				a.printNote("note: there is a Dockerfile, and Docker runs here. To build an image and deploy containers, remove %s and give --image NAME, such as registry.acme.example/%s", p.Folder, p.Name)
+				a.printNote("note: found a Dockerfile, and Docker is running. To build an image and deploy containers, remove %s and run again with --image NAME, such as registry.acme.example/%s", p.Folder, p.Name)
 			}
 			return nil
 		},
@@ -180,16 +180,16 @@ func (r *runningServer) watchesFolder(folder string) bool {
 }
 
 func (a *app) printProjectInit(p project, server *runningServer, wrote, skipped []string) error {
-	where := "on the server that runs already"
+	where := "using the running server"
 	if server == nil {
-		where = "each in a terminal of its own"
+		where = "each in its own terminal"
 	}
 	return a.printInitResult(initView{Found: p.Sort, Wrote: wrote, Left: skipped, Next: nextSteps(p, server)}, "found "+p.About, func() {
 		a.printProjectWarnings(p)
 		if server != nil && len(skipped) == 0 && server.catalog.Workflows[p.Name] != nil {
-			a.printNote("note: the server has a workflow %s already; unless that is this one, remove the files and give --name", p.Name)
+			a.printNote("note: the server already has a workflow named %s; if it belongs to another project, remove the files and run again with --name", p.Name)
 		}
-	}, "Next, "+where+":", "The run will wait for you: penstock approve")
+	}, "Next, "+where+":", "The run will wait for your approval: penstock approve")
 }
 
 // printInitResult prints the files that init wrote or skipped, and the next steps.
@@ -201,7 +201,7 @@ func (a *app) printInitResult(v initView, head string, notes func(), next, last 
 			fmt.Fprintf(a.stdout, "  wrote %s\n", name)
 		}
 		for _, name := range v.Left {
-			fmt.Fprintf(a.stdout, "  left  %s as it is\n", name)
+			fmt.Fprintf(a.stdout, "  skipped %s (already exists)\n", name)
 		}
 		notes()
 		fmt.Fprintf(a.stdout, "\n%s\n", next)
@@ -216,14 +216,14 @@ func (a *app) printInitResult(v initView, head string, notes func(), next, last 
 func (a *app) printProjectWarnings(p project) {
 	switch {
 	case p.GitSaid != "":
-		a.printNote("note: git does not read the repository:\n%s", stripControlChars(p.GitSaid))
+		a.printNote("note: git cannot read the repository:\n%s", stripControlChars(p.GitSaid))
 	case p.Sort != "plain" && !p.Commits:
-		a.printNote("note: %s has no commit in git yet; a build starts from a commit", p.Repository)
+		a.printNote("note: %s has no Git commits yet; builds require a commit", p.Repository)
 	case p.Sort != "plain" && p.Unpushed:
-		a.printNote("note: a build fetches from %s, which does not have the newest commit; push it, or run with --input repository=$PWD", p.Repository)
+		a.printNote("note: builds fetch from %s, which does not have your latest commit; push it, or run with --input repository=$PWD", p.Repository)
 	}
 	if p.Sort == "node" && !p.Starts {
-		a.printNote("note: package.json has no script \"start\"; a deployment runs npm start")
+		a.printNote("note: package.json has no \"start\" script, but deployments run npm start")
 	}
 }
 
@@ -309,7 +309,7 @@ func (a *app) printStarters() error {
 		}
 		return a.printJSON(map[string]any{"starters": views})
 	}
-	t := table{header: []string{"NAME", "IS"}}
+	t := table{header: []string{"NAME", "DESCRIPTION"}}
 	for _, s := range list {
 		t.addRow(s.Name, s.About)
 	}
@@ -326,7 +326,7 @@ func (a *app) initFromStarter(name, dir string) error {
 		return unknownStarterError(name)
 	}
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-		return usagef("%s: there is no such directory", dir)
+		return usagef("%s: no such directory", dir)
 	}
 	files, err := starter.Files()
 	if err != nil {
@@ -344,7 +344,7 @@ func (a *app) initFromStarter(name, dir string) error {
 	typed := shellQuote(filepath.ToSlash(folder))
 	next := []string{"penstock check " + typed, "penstock test " + typed, "penstock graph " + typed + " --name " + starter.Workflow}
 	return a.printInitResult(initView{Found: starter.Name, Wrote: wrote, Left: left, Next: next}, starter.Name+": "+starter.About, func() {},
-		"Next:", "Then put your people, places and task kinds in the place of those.")
+		"Next:", "Then replace the sample users, environments and task kinds with your own.")
 }
 
 func unknownStarterError(name string) error {
@@ -352,11 +352,11 @@ func unknownStarterError(name string) error {
 	for _, s := range library.List() {
 		names = append(names, s.Name)
 	}
-	f := usagef("there is no starter workflow %q", name)
+	f := usagef("starter workflow %q not found", name)
 	if near := workflows.Nearest(name, names); near != "" {
 		return f.withHint("did you mean %s?", near)
 	}
-	return f.withHint("penstock init --list lists them")
+	return f.withHint("run penstock init --list to list them")
 }
 
 // checkNoConflicts returns an error if any of the files exists with different
@@ -378,6 +378,6 @@ func checkNoConflicts(folder string, files []library.File) error {
 	if len(conflicts) == 0 {
 		return nil
 	}
-	return (&failure{exitCode: exitFailed, code: "exists", message: fmt.Sprintf("%s has %s already; nothing was written", filepath.ToSlash(folder), strings.Join(conflicts, ", "))}).
-		withHint("name another directory, and take over from there what fits")
+	return (&failure{exitCode: exitFailed, code: "exists", message: fmt.Sprintf("%s already contains %s; nothing was written", filepath.ToSlash(folder), strings.Join(conflicts, ", "))}).
+		withHint("specify another directory, then copy what you need from there")
 }

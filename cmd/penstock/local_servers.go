@@ -230,7 +230,7 @@ func (a *app) findLocalServer() (credentialLocation, bool) {
 			chosen = live[0]
 		}
 		if len(live) > 1 && a.output != "json" {
-			a.printNote("server: %s (%d run here; --data DIR names another)", chosen.dataDir(), len(live))
+			a.printNote("server: %s (%d are running; use --data DIR to choose another)", chosen.dataDir(), len(live))
 		}
 	}
 	a.discoveredServer = &credentialLocation{path: chosen.Credential, source: "the server that was started last", server: &chosen}

@@ -38,7 +38,7 @@ func TestFindLocalServer_PrefersProjectThenReachable(t *testing.T) {
 	other.stubResults(events.VerbList, events.RunList{})
 
 	t.Chdir(filepath.Join(project, "src"))
-	if got := runCLI(t, "runs"); got.code != 0 || !strings.Contains(got.out, runID) || !strings.Contains(got.stderr, "server: "+filepath.Dir(shops)+" (2 run here") {
+	if got := runCLI(t, "runs"); got.code != 0 || !strings.Contains(got.out, runID) || !strings.Contains(got.stderr, "server: "+filepath.Dir(shops)+" (2 are running") {
 		t.Errorf("in the project: exit %d\n%s%s", got.code, got.out, got.stderr)
 	}
 	t.Chdir(t.TempDir())
@@ -63,7 +63,7 @@ func TestStoppedServer_HintHasStartCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := runCLI(t, "runs")
-	if want := "hint: start it again: penstock server --data " + f.dir + " --workflows '/srv/my shop/penstock'\n"; got.code != exitFailed || !strings.Contains(got.stderr, want) {
+	if want := "hint: to start it: penstock server --data " + f.dir + " --workflows '/srv/my shop/penstock'\n"; got.code != exitFailed || !strings.Contains(got.stderr, want) {
 		t.Errorf("exit %d\n%s\nwant %s", got.code, got.stderr, want)
 	}
 }

@@ -23,12 +23,12 @@ func (a *app) loginCommand() *cobra.Command {
 	out := ""
 	cmd := &cobra.Command{
 		Use:   "login [URL]",
-		Short: "Sign in through the OpenID provider of a server",
-		Long: `Signs you in at the server URL, through its OpenID provider: open the address that
-is printed, on any device, and confirm the code. Other commands then use your
-credential, which ends after 12 hours.`,
+		Short: "Sign in through a server's OpenID provider",
+		Long: `Signs you in to the server at URL through its OpenID provider. Open the printed
+link on any device and confirm the code. Other commands then use your
+credential, which expires after 12 hours.`,
 		Example: `  penstock login https://penstock.acme.example
-  penstock login                                 the server of the last login, or the one on this machine`,
+  penstock login                                 use the last login's server, or the local one`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			own, err := loginFile()
 			if err != nil {
@@ -52,7 +52,7 @@ credential, which ends after 12 hours.`,
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&out, "out", "", "`FILE` to write the credential to, instead of where other commands find it")
+	cmd.Flags().StringVar(&out, "out", "", "`FILE` to write the credential to, instead of the default location")
 	return cmd
 }
 
@@ -87,7 +87,7 @@ func (a *app) logIn(ctx context.Context, url string) (*bus.Credential, error) {
 	}
 	var cred bus.Credential
 	if err := events.DecodeJSON(text, &cred); err != nil || cred.Token == "" {
-		return nil, loginFailure(url, errors.New("the server gave no credential"))
+		return nil, loginFailure(url, errors.New("the server returned no credential"))
 	}
 	return &cred, nil
 }
@@ -100,16 +100,16 @@ func loginFailure(url string, err error) error {
 	case !ok:
 		return f
 	case oauthErr.ErrorCode == "":
-		f.message = url + " has no OpenID provider to sign in with"
-		return f.withHint("an administrator sets one up with penstock server --oidc-issuer, or creates a credential: penstock auth user add NAME")
+		f.message = url + " has no OpenID provider configured"
+		return f.withHint("an administrator can configure one with penstock server --oidc-issuer, or create a credential: penstock auth user add NAME")
 	}
-	f.exitCode, f.code, f.message = exitDenied, events.CodeDenied, fmt.Sprintf("not signed in at %s: %s", url, stripControlChars(cmp.Or(oauthErr.ErrorDescription, oauthErr.ErrorCode)))
+	f.exitCode, f.code, f.message = exitDenied, events.CodeDenied, fmt.Sprintf("cannot sign in at %s: %s", url, stripControlChars(cmp.Or(oauthErr.ErrorDescription, oauthErr.ErrorCode)))
 	return f
 }
 
 func (a *app) logoutCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "logout", Short: "End the credential of penstock login", Example: "  penstock logout",
+		Use: "logout", Short: "Sign out and revoke the credential from penstock login", Example: "  penstock logout",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			file, err := loginFile()
 			if err != nil {
@@ -150,11 +150,11 @@ func (a *app) logOut(ctx context.Context, cred *bus.Credential) error {
 	r.AddCookie(&http.Cookie{Name: "penstock", Value: cred.Token})
 	resp, err := transport.RoundTrip(r)
 	if err != nil {
-		return fmt.Errorf("the credential works on until %s: %w", formatTime(cred.Expires), err)
+		return fmt.Errorf("cannot sign out, so the credential stays valid until %s: %w", formatTime(cred.Expires), err)
 	}
 	resp.Body.Close()
 	if resp.StatusCode != http.StatusSeeOther {
-		return fmt.Errorf("the credential works on until %s: %s answers %s", formatTime(cred.Expires), r.URL, resp.Status)
+		return fmt.Errorf("cannot sign out, so the credential stays valid until %s: %s returned %s", formatTime(cred.Expires), r.URL, resp.Status)
 	}
 	return nil
 }

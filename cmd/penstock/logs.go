@@ -18,11 +18,12 @@ func (a *app) logsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "logs RUN [STATE]",
 		Short: "Show the output of a run's tasks or of a deployed application",
-		Long: `Shows the output of all tasks of a run, each line with its state, or of one
-state or branch (verify, verify.test). --follow continues until the run ends.
+		Long: `Shows the output of all tasks of a run, with each line prefixed by its state, or
+the output of one state or branch (verify, verify.test). --follow continues
+until the run ends.
 
---environment shows the latest output of the deployed application, read by the
-worker on its host.`,
+--environment shows the latest output of the deployed application, as read by
+the worker on its host.`,
 		Example: `  penstock logs k3f9
   penstock logs k3f9 build
   penstock logs k3f9 verify.test --follow
@@ -106,10 +107,10 @@ func (a *app) printTaskLogs(ctx context.Context, q events.ReadOutput, follow boo
 				return err
 			}
 			if page.RemovedAfter > 0 {
-				a.printNote("no output%s any more: output is removed after %d days", prefixIfSet(" of ", q.State), page.RemovedAfter)
+				a.printNote("no output%s: task output is deleted after %d days", prefixIfSet(" for ", q.State), page.RemovedAfter)
 				return nil
 			}
-			a.printNote("no output%s", prefixIfSet(" of ", q.State))
+			a.printNote("no output%s", prefixIfSet(" for ", q.State))
 			return nil
 		}
 	}
@@ -134,7 +135,7 @@ func (a *app) printApplicationLogs(ctx context.Context, environment string, foll
 		}
 		if !follow {
 			if len(page.Chunks) == 0 && q.After == "" {
-				a.printNote("%s has printed nothing", oneLine(environment))
+				a.printNote("%s has no output", oneLine(environment))
 			}
 			if len(page.Chunks) == 0 {
 				return nil
@@ -170,7 +171,7 @@ func (a *app) checkStateVisited(ctx context.Context, q events.ReadOutput) error 
 		return nil
 	}
 	return &failure{exitCode: exitNotFound, code: events.CodeNotFound,
-		message: fmt.Sprintf("run %s was not in a state %q; it was in: %s", run.ID, q.State, strings.Join(visited, ", "))}
+		message: fmt.Sprintf("run %s has not entered state %q; visited states: %s", run.ID, q.State, strings.Join(visited, ", "))}
 }
 
 // logPrinter assembles output chunks, which may end mid-line, into whole lines, so
@@ -191,7 +192,7 @@ func (p *logPrinter) printChunk(c events.OutputChunk) error {
 	}
 	if task := c.State + "\x00" + c.Task; p.attempts != nil && !p.attempts[task] {
 		if p.attempts[c.State] {
-			p.printLine(c.State, "--- the next attempt ---")
+			p.printLine(c.State, "--- next attempt ---")
 		}
 		p.attempts[c.State], p.attempts[task] = true, true
 	}
@@ -213,7 +214,7 @@ func (p *logPrinter) printChunk(c events.OutputChunk) error {
 		p.flush(c.State + "\x00" + c.Task + "\x00")
 	}
 	if c.Truncated {
-		p.printLine(c.State, "(the output was longer than its limit; the rest was not kept)")
+		p.printLine(c.State, "(output truncated: size limit exceeded)")
 	}
 	return nil
 }

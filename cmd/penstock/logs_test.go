@@ -15,7 +15,7 @@ func TestLogs_MarksNextAttempt(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if want := "build | one\ntest | beside\nbuild | two\nbuild | --- the next attempt ---\nbuild | three\nbuild | late\n"; out.String() != want {
+	if want := "build | one\ntest | beside\nbuild | two\nbuild | --- next attempt ---\nbuild | three\nbuild | late\n"; out.String() != want {
 		t.Errorf("logs print\n%s", out.String())
 	}
 }

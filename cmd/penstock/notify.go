@@ -14,8 +14,8 @@ import (
 )
 
 func (a *app) notifyCommand() *cobra.Command {
-	c := newParentCommand("notify", "Try out the channels that notifications go to", a.notifyPreviewCommand(), a.notifyTestCommand())
-	c.Long = `Shows what a channel gets, and whether it arrives.`
+	c := newParentCommand("notify", "Preview and test notification channels", a.notifyPreviewCommand(), a.notifyTestCommand())
+	c.Long = `Previews the messages that a channel receives and tests their delivery.`
 	return c
 }
 
@@ -33,17 +33,17 @@ func (a *app) notifyPreviewCommand() *cobra.Command {
 	var as string
 	cmd := &cobra.Command{
 		Use:   "preview CHANNEL",
-		Short: "Show a message as a channel would get it; nothing is sent",
-		Long: `Shows what a channel would get about a run as it stands. Without --run it is the
-newest run, and without --template the template that the workflow names for the
-channel. If the address of the channel does not show which service it is, the
-message is shown in the form of each. A connected Slack adds what is approved, and
-buttons.`,
+		Short: "Preview a channel's message without sending it",
+		Long: `Shows the message that a channel would receive about a run in its current state.
+The defaults are the newest run and the template that the workflow sets for the
+channel. If the service cannot be inferred from the channel's URL, the message
+is shown in every service's format. A Slack connection also adds the content to
+approve and buttons.`,
 		Example: `  penstock notify preview releases
   penstock notify preview releases --run k3f9 --as teams`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			if as != "" && !slices.Contains(notify.Services(), as) {
-				return usagef("there is no form for %q", as).withHint("one of %s", strings.Join(notify.Services(), ", "))
+				return usagef("unknown service %q", as).withHint("valid services: %s", strings.Join(notify.Services(), ", "))
 			}
 			q.Channel = arg[0]
 			m, err := fetch[events.ChannelMessage](cmd.Context(), a, events.VerbChannelPreview, q)
@@ -54,8 +54,8 @@ buttons.`,
 		},
 	}
 	cmd.Flags().StringVar(&q.Run, "run", "", "`RUN` that the message is about (default: the newest)")
-	cmd.Flags().StringVar(&q.Template, "template", "", "`NAME` of a template of the channel")
-	cmd.Flags().StringVar(&as, "as", "", "show the form of one `SERVICE`: "+strings.Join(notify.Services(), ", "))
+	cmd.Flags().StringVar(&q.Template, "template", "", "`NAME` of one of the channel's templates")
+	cmd.Flags().StringVar(&as, "as", "", "show the format of one `SERVICE`: "+strings.Join(notify.Services(), ", "))
 	_ = cmd.RegisterFlagCompletionFunc("as", cobra.FixedCompletions(notify.Services(), cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }
@@ -78,7 +78,7 @@ func (a *app) printChannelPreview(m events.ChannelMessage, onlyService string) e
 	}
 	return printResult(a, map[string]any{"message": m, "forms": forms}, func(map[string]any) {
 		if m.Problem != "" {
-			a.printNote("template %s gives no text, so the default text is sent: %s", oneLine(m.Template), stripControlChars(m.Problem))
+			a.printNote("template %s produces no text, so the default text is sent: %s", oneLine(m.Template), stripControlChars(m.Problem))
 		}
 		for i, service := range services {
 			if i > 0 {
@@ -93,9 +93,9 @@ func (a *app) notifyTestCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "test CHANNEL",
 		Short: "Send a test message to a channel and wait for the result",
-		Long: `Sends a message that says that it is a test, by a worker, as every notification.
-It is tried once, whatever the quiet time or the digest of the channel. If it
-fails, the command says why and exits with 1.`,
+		Long: `Sends a test message through a worker, like any other notification. It is
+attempted once and ignores the channel's quiet hours and digest settings. If
+delivery fails, the command prints the reason and exits with 1.`,
 		Example: `  penstock notify test releases`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			run, err := fetch[events.RunView](cmd.Context(), a, events.VerbChannelTest, events.TestChannel{ID: newCommandID(), Channel: arg[0]})
@@ -148,11 +148,11 @@ func (a *app) awaitDelivery(ctx context.Context, run string) (string, error) {
 		q.After = page.Next
 		switch {
 		case notificationRecord > 0 && len(page.Events) == 0: // the channel has no url
-			return "subscribers and connected chats have it; the channel has no url", nil
+			return "sent to subscribers and connected chats only; the channel has no url", nil
 		case ctx.Err() != nil && taskStarted:
 			return "", &failure{exitCode: exitTimeout, code: "timeout", message: "the worker has not finished yet"}
 		case ctx.Err() != nil:
-			return "", (&failure{exitCode: exitTimeout, code: "timeout", message: "no worker has sent the message"}).withHint("a worker of the kind notify must run: penstock worker --kinds notify")
+			return "", (&failure{exitCode: exitTimeout, code: "timeout", message: "no worker has sent the message"}).withHint("start a worker for notify tasks: penstock worker --kinds notify")
 		}
 	}
 }

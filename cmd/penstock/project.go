@@ -70,7 +70,7 @@ func (p project) Artifact() string {
 func detectProject(dir, name string) (project, error) {
 	info, err := os.Stat(dir)
 	if err != nil || !info.IsDir() {
-		return project{}, usagef("%s: there is no such directory", dir)
+		return project{}, usagef("%s: no such directory", dir)
 	}
 	abs, err := filepath.Abs(dir)
 	if err != nil {
@@ -78,7 +78,7 @@ func detectProject(dir, name string) (project, error) {
 	}
 	p := project{Folder: filepath.ToSlash(filepath.Join(dir, initFolder)), Name: cmp.Or(name, toDefinitionName(filepath.Base(abs)), "application")}
 	if name != "" && toDefinitionName(name) != name {
-		return p, usagef("--name %q: a name has small letters, digits and - inside, and %d characters at most", name, maxProjectNameLength)
+		return p, usagef("invalid --name %q: use lowercase letters, digits and inner hyphens, up to %d characters", name, maxProjectNameLength)
 	}
 	if written := existingWorkflowName(filepath.Join(dir, initFolder, initFiles[0].name)); name == "" && written != "" {
 		p.Name = written
@@ -169,7 +169,7 @@ func (f dirReader) firstExisting(names ...string) string {
 
 func (p *project) detectType(dir string) {
 	in := dirReader(dir)
-	p.Sort, p.About = "plain", "nothing that is known here; put your own commands into the workflow"
+	p.Sort, p.About = "plain", "no known project type; add your own commands to the workflow"
 	if in.exists("go.mod") {
 		module := ""
 		for line := range strings.Lines(in.readText("go.mod")) {
@@ -181,7 +181,7 @@ func (p *project) detectType(dir string) {
 			p.Sort, p.About = "go", "the Go module "+module
 			return
 		}
-		p.About = "the Go module " + module + ", and no program to deploy in it; put your own commands into the workflow"
+		p.About = "the Go module " + module + ", which has no program to deploy; add your own commands to the workflow"
 	}
 	switch {
 	case in.exists("package.json"):

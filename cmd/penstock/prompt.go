@@ -81,7 +81,7 @@ func (a *app) promptForIndex(ctx context.Context, what string, n int, abortMessa
 // addSecretFlag adds the --secret flag, which reads secret inputs from files because
 // command-line arguments are visible to all users on the host.
 func addSecretFlag(cmd *cobra.Command) *[]string {
-	return cmd.Flags().StringArray("secret", nil, "read a secret input from a file, - for stdin, as `NAME=FILE`; repeatable (default: you are asked on a terminal)")
+	return cmd.Flags().StringArray("secret", nil, "read a secret input from a file, - for stdin, as `NAME=FILE`; repeatable (default: prompt on a terminal)")
 }
 
 // readSecrets reads the files in NAME=FILE pairs. It trims the trailing newline from
@@ -91,7 +91,7 @@ func (a *app) readSecrets(pairs []string) (map[string]string, error) {
 	for _, pair := range pairs {
 		name, file, ok := strings.Cut(pair, "=")
 		if !ok || name == "" || file == "" {
-			return nil, usagef("--secret %s: want NAME=FILE", name)
+			return nil, usagef("invalid --secret %s: use NAME=FILE", name)
 		}
 		p, err := a.readFile(file)
 		if err != nil {
@@ -117,10 +117,10 @@ func sendRequestWithSecrets[V any](ctx context.Context, a *app, verb string, req
 			return answer, err
 		}
 		if !a.interactive {
-			return answer, asFailure(ctx, err).withHint("--secret %s=FILE, where - is stdin", missing.Secrets[0])
+			return answer, asFailure(ctx, err).withHint("use --secret %s=FILE, with - for stdin", missing.Secrets[0])
 		}
 		for _, name := range missing.Secrets {
-			value, err := a.promptSecret(ctx, fmt.Sprintf("%s [not shown] ", oneLine(name)), "nothing was sent")
+			value, err := a.promptSecret(ctx, fmt.Sprintf("%s [input hidden] ", oneLine(name)), "nothing was sent")
 			if err != nil {
 				return answer, err
 			}

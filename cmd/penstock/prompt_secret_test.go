@@ -50,7 +50,7 @@ func TestSecretInput_FromPromptOrFile(t *testing.T) {
 	}{{events.VerbStart, tokenFromInputs, []string{"run", "migrate"}}, {events.VerbRetry, tokenFromSecrets, []string{"retry", "k3f9"}}} {
 		got := runInteractive(t, "hunter22\n", false, c.args...)
 		asks := f.requests[c.verb]
-		if got.code != exitOK || !strings.Contains(got.stderr, "token [not shown] ") || len(asks) != 2 || c.given(asks[1]) != "hunter22" {
+		if got.code != exitOK || !strings.Contains(got.stderr, "token [input hidden] ") || len(asks) != 2 || c.given(asks[1]) != "hunter22" {
 			t.Fatalf("%q, asked: exit %d, %d requests\n%s", c.args, got.code, len(asks), got.stderr)
 		}
 		var first, second struct{ ID string }

@@ -98,14 +98,14 @@ func TestApprove_WithoutRunSelectsPendingRun(t *testing.T) {
 		t.Errorf("the only one: exit %d\n%s", got.code, got.stderr)
 	}
 	waits["other"] = []string{"marta"}
-	if got := runCLI(t, "reject"); got.code != exitUsage || !strings.Contains(got.stderr, "2 approvals wait for marta; name the run") {
+	if got := runCLI(t, "reject"); got.code != exitUsage || !strings.Contains(got.stderr, "2 approvals are waiting for marta; specify a run") {
 		t.Errorf("several: exit %d\n%s", got.code, got.stderr)
 	}
 	if got := runInteractive(t, "1\n", false, "reject", "--yes"); got.code != exitOK || lastRequest[events.Decide](f, events.VerbDecide).Run != "other" {
 		t.Errorf("the first of two: exit %d\n%s", got.code, got.stderr)
 	}
 	waits[runID], waits["other"] = []string{"li"}, []string{"li"}
-	if got := runCLI(t, "approve"); got.code != exitNotFound || !strings.Contains(got.stderr, "no approval waits for marta") {
+	if got := runCLI(t, "approve"); got.code != exitNotFound || !strings.Contains(got.stderr, "no approvals are waiting for marta") {
 		t.Errorf("none: exit %d\n%s", got.code, got.stderr)
 	}
 	you = "li" // the credential "marta" is an identity of the user li

@@ -45,21 +45,21 @@ func connectFailure(err error, from credentialLocation) error {
 	ended := from.server != nil && from.server.Ended != nil // another server may be using its address now
 	switch {
 	case from.server != nil && bus.Unreachable(err) || ended && bus.NotAccepted(err):
-		f.message = "the server with its data in " + from.server.dataDir() + " does not run: " + f.message
-		return f.withHint("start it again: %s\nuse another one: --data DIR", from.server.startCommand())
+		f.message = "the server with data in " + from.server.dataDir() + " is not running: " + f.message
+		return f.withHint("to start it: %s\nto use another server: --data DIR", from.server.startCommand())
 	case bus.NotAccepted(err) && from.source == sourceLogin:
 		f.exitCode, f.code = exitDenied, events.CodeDenied
-		return f.withHint("your login may have ended; sign in again: penstock login")
+		return f.withHint("your login may have expired; sign in again: penstock login")
 	case bus.NotAccepted(err):
 		f.exitCode, f.code = exitDenied, events.CodeDenied
-		return f.withHint("the credential is %s (from %s)", from.path, from.source)
+		return f.withHint("using credential %s (from %s)", from.path, from.source)
 	case bus.Unreachable(err):
-		return f.withHint("start it: penstock server\nthe credential is %s (from %s)", from.path, from.source)
+		return f.withHint("to start a server: penstock server\nusing credential %s (from %s)", from.path, from.source)
 	}
 	return f
 }
 
-var errRequestTimeout = errors.New("gave up")
+var errRequestTimeout = errors.New("timed out")
 
 // newTimeoutError returns the context cause for a request that exceeded limit.
 func newTimeoutError(limit time.Duration) error {
@@ -129,5 +129,5 @@ func (a *app) withFollowTimeout(ctx context.Context) (context.Context, context.C
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeoutCause(ctx, a.timeout, &failure{exitCode: exitTimeout, code: "timeout",
-		message: "--timeout " + formatDuration(a.timeout) + " has passed"})
+		message: "--timeout " + formatDuration(a.timeout) + " expired"})
 }

@@ -11,7 +11,7 @@ import (
 func (a *app) reviewsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "reviews",
-		Short: "List break-glass access that needs a review",
+		Short: "List emergency overrides that need a review",
 		Long: `Lists runs that entered an environment with penstock break-glass and have not
 been reviewed.`,
 		Example: `  penstock reviews
@@ -34,10 +34,10 @@ been reviewed.`,
 
 func (a *app) printReviews(list events.Reviews) {
 	if len(list.Reviews) == 0 {
-		a.printNote("no break-glass access needs a review")
+		a.printNote("no emergency overrides need a review")
 		return
 	}
-	t := table{header: []string{"RUN", "ENVIRONMENT", "USED BY", "AT", "REVIEW BY", "REASON", "TITLE"}}
+	t := table{header: []string{"RUN", "ENVIRONMENT", "USED BY", "AT", "REVIEW DUE", "REASON", "TITLE"}}
 	for _, r := range list.Reviews {
 		t.addRow(r.Run, r.Environment, r.By, formatTime(r.At), a.formatRelativeTime(r.ReviewBy, "left"), r.Reason, r.Title)
 	}
@@ -49,26 +49,26 @@ func (a *app) reviewCommand() *cobra.Command {
 	r := events.ReviewRun{}
 	cmd := &cobra.Command{
 		Use:   "review RUN --comment TEXT",
-		Short: "Confirm that you have reviewed break-glass access of a run",
-		Long: `Confirms that you have reviewed a run that entered an environment with penstock
+		Short: "Record your review of a run's emergency override",
+		Long: `Records that you have reviewed a run that entered an environment with penstock
 break-glass. You must be allowed to approve for the environment, and must not
-have started the run or used the access yourself. The comment is recorded
+have started the run or used the override yourself. The comment is recorded
 permanently.`,
-		Example: `  penstock review k3f9 --comment "the fix was right; the missing test is there since"`,
+		Example: `  penstock review k3f9 --comment "the fix was right; the missing test has been added"`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			if strings.TrimSpace(r.Comment) == "" {
-				return usagef("penstock review needs a comment").withHint("%s", cmd.UseLine())
+				return usagef("penstock review requires --comment").withHint("%s", cmd.UseLine())
 			}
 			r.ID, r.Run = newCommandID(), arg[0]
 			answer, err := a.sendRequest(cmd.Context(), events.VerbReview, r, nil)
 			if err != nil {
 				return err
 			}
-			return a.printConfirmation("run", r.Run, answer, "reviewed the break-glass access of "+r.Run)
+			return a.printConfirmation("run", r.Run, answer, "reviewed the emergency override in run "+r.Run)
 		},
 	}
-	cmd.Flags().StringVarP(&r.Comment, "comment", "m", "", "`TEXT` for the record")
-	cmd.Flags().StringVar(&r.Environment, "environment", "", "review only this `ENVIRONMENT` (default: all that wait)")
+	cmd.Flags().StringVarP(&r.Comment, "comment", "m", "", "comment `TEXT` to record")
+	cmd.Flags().StringVar(&r.Environment, "environment", "", "review only this `ENVIRONMENT` (default: all that need a review)")
 	return cmd
 }
 
@@ -78,7 +78,7 @@ func (a *app) printOverrides(list []events.GlassView) {
 		fmt.Fprintln(a.stdout)
 	}
 	for _, g := range list {
-		fmt.Fprintln(a.stdout, oneLine(fmt.Sprintf("%s used break-glass access to %s at %s: %s", g.By, g.Environment, formatTime(g.At), g.Reason)))
+		fmt.Fprintln(a.stdout, oneLine(fmt.Sprintf("%s used an emergency override for %s at %s: %s", g.By, g.Environment, formatTime(g.At), g.Reason)))
 		fmt.Fprintln(a.stdout, "  "+a.formatReviewStatus(g))
 	}
 }
@@ -88,7 +88,7 @@ func (a *app) formatReviewStatus(g events.GlassView) string {
 	case g.ReviewedAt != nil:
 		return colorize(a.stdout, "ok", oneLine(fmt.Sprintf("reviewed by %s at %s: %s", g.ReviewedBy, formatTime(*g.ReviewedAt), g.Comment)))
 	case g.ReviewBy != nil:
-		return colorize(a.stdout, "waiting", "nobody has reviewed it; due "+a.formatRelativeTime(g.ReviewBy, "left"))
+		return colorize(a.stdout, "waiting", "not reviewed yet; due "+a.formatRelativeTime(g.ReviewBy, "left"))
 	}
-	return colorize(a.stdout, "waiting", "nobody has reviewed it")
+	return colorize(a.stdout, "waiting", "not reviewed yet")
 }

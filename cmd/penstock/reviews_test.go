@@ -18,7 +18,7 @@ func TestEmergencyOverride_ListReviewAndShow(t *testing.T) {
 	if want := "k3f9  production   jonas"; got.code != 0 || !strings.Contains(got.out, want) || !strings.Contains(got.out, "the shop is down") || !strings.Contains(got.out, "26h ago") {
 		t.Errorf("exit %d, want a line with %q:\n%s%s", got.code, want, got.out, got.stderr)
 	}
-	if got := runCLI(t, "review", "k3f9"); got.code != exitUsage || !strings.Contains(got.stderr, "needs a comment") {
+	if got := runCLI(t, "review", "k3f9"); got.code != exitUsage || !strings.Contains(got.stderr, "requires --comment") {
 		t.Errorf("without a comment: exit %d, %s", got.code, got.stderr)
 	}
 	got = runCLI(t, "review", "k3f9", "--environment", "production", "-m", "it was right")
@@ -29,7 +29,7 @@ func TestEmergencyOverride_ListReviewAndShow(t *testing.T) {
 	run := waitingRun()
 	run.Glass = []events.GlassView{glass}
 	f.stubResults(events.VerbGet, run)
-	if got := runCLI(t, "get", run.ID); !strings.Contains(got.out, "jonas used break-glass access to production at") || !strings.Contains(got.out, "nobody has reviewed it; due") {
+	if got := runCLI(t, "get", run.ID); !strings.Contains(got.out, "jonas used an emergency override for production at") || !strings.Contains(got.out, "not reviewed yet; due") {
 		t.Errorf("get shows no glass:\n%s", got.out)
 	}
 	glass.ReviewedBy, glass.ReviewedAt, glass.Comment = "li", &due, "it was right"

@@ -22,7 +22,7 @@ func TestPermissions_CoverEveryRoute(t *testing.T) {
 	for path, methods := range doc.Paths {
 		for method := range methods {
 			if route := strings.ToUpper(method) + " " + path; !covered[route] && !slices.Contains(exemptRoutes, route) {
-				t.Errorf("nobody says who may ask for %s: add it to requests", route)
+				t.Errorf("nobody says who may ask for %s: add it to allRequests", route)
 			}
 		}
 	}

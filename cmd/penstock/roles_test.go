@@ -161,6 +161,6 @@ func TestPermissions_CoverEveryVerb(t *testing.T) {
 		delete(verbs, r.verb)
 	}
 	for _, verb := range slices.Sorted(maps.Keys(verbs)) {
-		t.Errorf("nobody says who may ask for %s: add it to requests", verb)
+		t.Errorf("nobody says who may ask for %s: add it to allRequests", verb)
 	}
 }

@@ -44,19 +44,19 @@ func (a *app) rollbackCommand() *cobra.Command {
 		Long: `Starts a new run that deploys the previous version, or the one given by --to, to
 this environment only. All traffic moves as soon as that version is healthy.
 
-It first shows both versions, the commits that are removed, the tasks that ran
-since and are not undone, and who must approve. On a terminal it then asks for
-confirmation. The environment's rules and windows apply, and the approval that
-guarded the original deployment is requested again.
+The command first shows both versions, the commits that are removed, the later
+tasks that are not undone, and who must approve. On a terminal, it then asks for
+confirmation. The environment's rules and deployment windows apply, and the
+approval that guarded the original deployment is requested again.
 
-This needs the permission run.retry; --hold also needs environment.hold. With
---wait the exit code is 7 if the rollback does not succeed.`,
+This requires the run.retry permission; --hold also requires environment.hold.
+With --wait, the exit code is 7 if the rollback does not succeed.`,
 		Example: `  penstock rollback production --dry-run
   penstock rollback production --hold --reason "checkout is broken"
   penstock rollback production --to k3f9 --yes --wait`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			if flag, in, ok := workflows.CutFlagPlace(arg[0]); ok {
-				return usagef("%s is a flag, which has no earlier version", arg[0]).withHint("penstock flags off %s --environment %s turns it off for all users", flag, in)
+				return usagef("%s is a feature flag and cannot be rolled back", arg[0]).withHint("penstock flags off %s --environment %s turns it off for all users", flag, in)
 			}
 			req.ID, req.Environment, req.Reason = newCommandID(), arg[0], cmp.Or(req.Reason, "rollback of "+arg[0])
 			return a.rollBack(cmd.Context(), req, o)
@@ -67,7 +67,7 @@ This needs the permission run.retry; --hold also needs environment.hold. With
 	f.StringVar(&req.To, "to", "", "restore the version that this `RUN` deployed (default: the previous version)")
 	f.BoolVar(&req.Hold, "hold", false, "also hold the environment, so that only this rollback enters it")
 	f.BoolVar(&o.dryRun, "dry-run", false, "show the summary and change nothing")
-	f.BoolVarP(&o.wait, "wait", "w", false, "follow the rollback to its end")
+	f.BoolVarP(&o.wait, "wait", "w", false, "wait for the rollback to finish")
 	f.BoolVarP(&o.yes, "yes", "y", false, "do not ask for confirmation")
 	return withReasonFlag(cmd, &req.Reason)
 }
@@ -82,7 +82,7 @@ func (a *app) rollBack(ctx context.Context, req events.RollbackEnvironment, o ro
 		return err
 	}
 	if req.Hold && !plan.MayHold {
-		return (&failure{exitCode: exitDenied, code: events.CodeDenied, message: "--hold needs the permission environment.hold for " + oneLine(plan.Environment)}).
+		return (&failure{exitCode: exitDenied, code: events.CodeDenied, message: "--hold requires the environment.hold permission for " + oneLine(plan.Environment)}).
 			withHint("nothing was rolled back; run the command without --hold")
 	}
 	summary := render.Rollback(&plan)
@@ -126,10 +126,10 @@ func (a *app) restartCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restart ENVIRONMENT",
 		Short: "Restart the application in an environment",
-		Long: `Starts a new run that deploys the live version again, or the last one if the
-environment was stopped, with the current target, config and secrets. It changes
-only this environment. Rules, windows and the lock apply, and approvals that
-still stand are kept. This needs the permission run.retry.`,
+		Long: `Starts a new run that redeploys the live version, or the last one if the
+environment was stopped, with the current target, config and secrets. Only this
+environment changes. Rules, deployment windows and the lock apply, and approvals
+that are still valid are reused. This requires the run.retry permission.`,
 		Example: `  penstock environments restart production --reason "new certificates"`,
 		RunE: func(cmd *cobra.Command, arg []string) (err error) {
 			req.ID, req.Environment, req.Reason = newCommandID(), arg[0], cmp.Or(req.Reason, "restart of "+arg[0])
@@ -151,7 +151,7 @@ still stand are kept. This needs the permission run.retry.`,
 		},
 	}
 	secrets = addSecretFlag(cmd)
-	cmd.Flags().BoolVarP(&wait, "wait", "w", false, "follow the restart to its end")
+	cmd.Flags().BoolVarP(&wait, "wait", "w", false, "wait for the restart to finish")
 	return withReasonFlag(cmd, &req.Reason)
 }
 
@@ -199,8 +199,8 @@ func (a *app) followRedeployment(ctx context.Context, started events.Redeploymen
 	case a.output == "json":
 		return nil
 	case len(started.Plan.Approvals) > 0:
-		a.printNote("hint: approvers run penstock approve %s", run)
+		a.printNote("hint: to approve: penstock approve %s", run)
 	}
-	a.printNote("hint: penstock watch %s shows the progress", run)
+	a.printNote("hint: to follow the run: penstock watch %s", run)
 	return nil
 }

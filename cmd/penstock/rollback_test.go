@@ -162,7 +162,7 @@ func TestEnvironmentsRemove_PrintsRun(t *testing.T) {
 	f := newFakeEngine(t)
 	f.stubResults(events.VerbEnvStop, events.RunView{ID: "k3f9", Title: "remove review"})
 	got := runCLI(t, "environments", "remove", "review", "-m", "merged")
-	if r := lastRequest[events.StopEnvironment](f, events.VerbEnvStop); got.code != 0 || !r.Remove || r.Reason != "merged" || r.ID == "" || !strings.Contains(got.out, "run k3f9 does it: remove review") {
+	if r := lastRequest[events.StopEnvironment](f, events.VerbEnvStop); got.code != 0 || !r.Remove || r.Reason != "merged" || r.ID == "" || !strings.Contains(got.out, "started run k3f9: remove review") {
 		t.Errorf("exit %d, asked %+v\n%s%s", got.code, r, got.out, got.stderr)
 	}
 }

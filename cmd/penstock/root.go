@@ -69,13 +69,13 @@ func (a *app) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "penstock",
 		Short: "Take changes to production with checks and approvals",
-		Long: `Penstock takes changes from commit to production. Workflows in files say how a
-change is built, tested, approved and deployed. An engine runs them, workers do
-the tasks, and every decision is recorded.`,
-		Example: `  penstock demo                                    see all of it in a minute
+		Long: `Penstock takes changes from commit to production. Workflow files define how a
+change is built, tested, approved and deployed. An engine executes the
+workflows, workers run the tasks, and every decision is recorded.`,
+		Example: `  penstock demo                                    take a one-minute tour
   penstock init && penstock server --workflows penstock
   penstock run checkout --input commit=$(git rev-parse HEAD) --wait
-  penstock why RUN                                 what a run waits for`,
+  penstock why RUN                                 see what a run is waiting for`,
 		SilenceUsage:      true,
 		SilenceErrors:     true,
 		RunE:              func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -140,7 +140,7 @@ func formatFlagError(err error) string {
 	if !ok {
 		return err.Error()
 	}
-	return strings.Replace(err.Error(), numErr.Error(), "not a number that fits", 1)
+	return strings.Replace(err.Error(), numErr.Error(), "not a valid number, or out of range", 1)
 }
 
 // execute runs the command line args and returns the exit code.
@@ -196,7 +196,7 @@ func (a *app) validateGlobalFlags(cmd *cobra.Command, _ []string) error {
 		return usagef("use either --credential or --data")
 	}
 	if known := outputFormats(cmd); !slices.Contains(known, a.output) {
-		return usagef("--output %q: %s knows %s", a.output, cmd.CommandPath(), strings.Join(known, ", "))
+		return usagef("invalid --output %q: %s supports %s", a.output, cmd.CommandPath(), strings.Join(known, ", "))
 	}
 	return nil
 }
@@ -204,13 +204,13 @@ func (a *app) validateGlobalFlags(cmd *cobra.Command, _ []string) error {
 // commandHints maps names that users often try as commands to hints about the real
 // commands.
 var commandHints = map[string]string{
-	"deploy":  "runs deploy: penstock run WORKFLOW\nto go back to the previous version: penstock rollback ENVIRONMENT",
-	"hold":    "penstock environments hold ENVIRONMENT, or of a run: penstock pause RUN",
+	"deploy":  "to deploy, start a run: penstock run WORKFLOW\nto restore the previous version: penstock rollback ENVIRONMENT",
+	"hold":    "an environment: penstock environments hold ENVIRONMENT\na run: penstock pause RUN",
 	"ps":      "penstock runs, penstock environments, or penstock status",
 	"restart": "an application: penstock environments restart ENVIRONMENT\na run: penstock retry RUN",
 	"start":   "a run: penstock run WORKFLOW\na server: penstock server",
-	"stop":    "a run: penstock cancel RUN\nan application: penstock environments stop ENVIRONMENT\na server or worker: Ctrl-C where it runs, or SIGTERM",
-	"unhold":  "penstock environments unhold ENVIRONMENT, or of a run: penstock resume RUN",
+	"stop":    "a run: penstock cancel RUN\nan application: penstock environments stop ENVIRONMENT\na server or worker: Ctrl-C in its terminal, or SIGTERM",
+	"unhold":  "an environment: penstock environments unhold ENVIRONMENT\na run: penstock resume RUN",
 }
 
 // unknownCommandError returns a usage error with a suggestion, if there is one.
@@ -222,7 +222,7 @@ func unknownCommandError(cmd *cobra.Command, name string) error {
 	if near := cmd.SuggestionsFor(name); len(near) > 0 {
 		return f.withHint("did you mean %s %s?", cmd.CommandPath(), strings.Join(near, " or "))
 	}
-	return f.withHint("%s --help lists them", cmd.CommandPath())
+	return f.withHint("run %s --help to list the commands", cmd.CommandPath())
 }
 
 // newParentCommand returns a command that only groups subcommands.
@@ -238,7 +238,7 @@ func requireSubcommand(cmd *cobra.Command, _ []string) error {
 	for _, s := range cmd.Commands() {
 		names = append(names, s.Name())
 	}
-	return usagef("%s needs one of: %s", cmd.CommandPath(), strings.Join(names, ", ")).withHint("%s --help", cmd.CommandPath())
+	return usagef("%s requires one of: %s", cmd.CommandPath(), strings.Join(names, ", ")).withHint("%s --help", cmd.CommandPath())
 }
 
 // expectArgs returns a validator that checks the number of arguments against
@@ -248,7 +248,7 @@ func expectArgs(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, given []string) error {
 		switch {
 		case len(given) < required:
-			return usagef("%s needs %s", cmd.CommandPath(), names[len(given)]).withHint("%s", cmd.UseLine())
+			return usagef("%s requires %s", cmd.CommandPath(), names[len(given)]).withHint("%s", cmd.UseLine())
 		case len(given) > len(names):
 			extra, hint := given[len(names)], cmd.UseLine()
 			if cmd.Flags().Lookup("input") != nil && strings.Contains(extra, "=") {

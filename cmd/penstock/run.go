@@ -30,18 +30,18 @@ func (a *app) runCommand() *cobra.Command {
 		Short: "Start a run of a workflow",
 		Long: `Starts a run of a workflow.
 
---input sets an input. Text is converted to the declared type: strings as they
-are, other types as JSON (--input replicas=3, --input 'regions=["eu","us"]').
---inputs reads inputs from a JSON file, or from stdin with "-". --input
-overrides it.
+--input sets an input. The value is converted to the declared type: strings are
+used as is, and other types are parsed as JSON (--input replicas=3,
+--input 'regions=["eu","us"]'). --inputs reads inputs from a JSON file, or from
+stdin with "-"; --input overrides them.
 
-You are asked for secret inputs; the terminal does not show them. --secret reads
-one from a file or stdin. Do not use --input for secrets: it is visible in the
-list of processes.
+You are prompted for secret inputs, which are not echoed. --secret reads one
+from a file or stdin. Do not use --input for secrets: it is visible in the
+process list.
 
---wait follows the run to its end; the exit code is 7 if it does not succeed.
---exit-status also stops with 6 when the run waits for people. With --id,
-starting the same run twice has no effect.`,
+--wait follows the run until it ends; the exit code is 7 if it does not succeed.
+--exit-status also exits with 6 when the run is waiting for user action. With
+--id, starting the same run twice has no effect.`,
 		Example: `  penstock run release --input commit=$(git rev-parse HEAD)
   penstock run release --inputs inputs.json --wait
   penstock run migrate --secret password=/run/secrets/db
@@ -80,9 +80,9 @@ starting the same run twice has no effect.`,
 	f := cmd.Flags()
 	f.StringArrayVarP(&inputs, "input", "i", nil, "an input as `NAME=VALUE`; repeatable")
 	f.StringVar(&file, "inputs", "", "JSON `FILE` with inputs, - for stdin")
-	f.StringVar(&id, "id", "", "`ID` of the run; repeating a start with the same id has no effect (default: a new one)")
-	f.BoolVarP(&wait, "wait", "w", false, "follow the run to its end")
-	f.BoolVar(&exitStatus, "exit-status", false, "like --wait, and exit with 6 when the run waits for people")
+	f.StringVar(&id, "id", "", "`ID` of the run; repeating a start with the same ID has no effect (default: a new one)")
+	f.BoolVarP(&wait, "wait", "w", false, "follow the run until it ends")
+	f.BoolVar(&exitStatus, "exit-status", false, "like --wait, but also exit with 6 when the run is waiting for user action")
 	return cmd
 }
 
@@ -92,7 +92,7 @@ func (a *app) warnAboutSecretArgs(pairs []string, run events.RunView) {
 	for _, pair := range pairs {
 		name, value, _ := strings.Cut(pair, "=")
 		if kept, ok := run.Inputs[name].(string); ok && kept != value && strings.HasPrefix(kept, "(secret ") {
-			a.printNote("warning: %s is secret, but other users of this host can see program arguments: use --secret %s=FILE, or leave it out to be asked", oneLine(name), oneLine(name))
+			a.printNote("warning: %s is secret, but other users of this host can see program arguments: use --secret %s=FILE, or omit it to be prompted", oneLine(name), oneLine(name))
 		}
 	}
 }
@@ -126,7 +126,7 @@ func (a *app) withRunStartHint(ctx context.Context, err error, start events.Star
 			continue
 		}
 		if full := gitOutput(".", "rev-parse", "--verify", "--quiet", text+"^{commit}"); full != "" {
-			return f.withHint("the whole hash: --input %s=%s\ngit rev-parse %s gives it", name, full, shellQuote(text))
+			return f.withHint("use the full hash: --input %s=%s\nget it with git rev-parse %s", name, full, shellQuote(text))
 		}
 	}
 	return f
@@ -135,7 +135,7 @@ func (a *app) withRunStartHint(ctx context.Context, err error, start events.Star
 func (a *app) printRunStarted(answer events.Answer, run events.RunView) {
 	verb := "started"
 	if answer.Status == events.StatusAlready {
-		verb = "was started before:"
+		verb = "already started"
 	}
 	a.printNote("%s run %s of %s", verb, oneLine(run.ID), oneLine(run.Workflow))
 }
@@ -150,7 +150,7 @@ func (a *app) readInputs(file string, pairs []string) (map[string]any, error) {
 			return nil, err
 		}
 		if bytes.HasPrefix(p, []byte("\xff\xfe")) || bytes.HasPrefix(p, []byte("\xfe\xff")) {
-			a.printNote("--inputs %s is read as UTF-16", file)
+			a.printNote("reading --inputs %s as UTF-16", file)
 		}
 		if err := events.DecodeJSON(p, &inputs); err != nil {
 			return nil, usagef("--inputs %s: not a JSON object: %s", file, err)
@@ -165,10 +165,10 @@ func (a *app) readInputs(file string, pairs []string) (map[string]any, error) {
 	for _, pair := range pairs {
 		name, text, ok := strings.Cut(pair, "=")
 		if !ok || name == "" {
-			return nil, usagef("--input %q: want NAME=VALUE", pair)
+			return nil, usagef("invalid --input %q: use NAME=VALUE", pair)
 		}
 		if !utf8.ValidString(text) {
-			return nil, usagef("--input %s: %q is not UTF-8; set the console to it (chcp 65001 on Windows), or use --inputs FILE", name, text)
+			return nil, usagef("--input %s: %q is not UTF-8; switch the console to UTF-8 (chcp 65001 on Windows), or use --inputs FILE", name, text)
 		}
 		inputs[name] = text
 	}

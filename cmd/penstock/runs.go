@@ -33,10 +33,10 @@ func (a *app) runsCommand() *cobra.Command {
 				q.Workflow = arg[0]
 			}
 			if q.Limit < 1 || q.Limit > 1000 {
-				return usagef("--limit %d: want 1 to 1000", q.Limit)
+				return usagef("invalid --limit %d: must be between 1 and 1000", q.Limit)
 			}
 			if q.Status != "" && !slices.Contains(runStatusFilters, q.Status) {
-				return usagef("--status %q: want one of %s", q.Status, strings.Join(runStatusFilters, ", "))
+				return usagef("invalid --status %q: must be one of %s", q.Status, strings.Join(runStatusFilters, ", "))
 			}
 			if since != "" {
 				var err error
@@ -64,13 +64,13 @@ func (a *app) runsCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&q.Status, "status", "", "only runs with this `STATUS`: running, waiting, done, or an outcome such as failed")
-	f.IntVar(&q.Limit, "limit", 50, "number of runs, at most 1000")
-	f.StringVar(&q.Cursor, "cursor", "", "continue the list that ended with this `CURSOR`")
-	f.BoolVar(&all, "all", false, "all runs")
-	f.BoolVar(&q.Mine, "mine", false, "only runs that wait for your approval")
+	f.IntVar(&q.Limit, "limit", 50, "maximum number of runs, up to 1000")
+	f.StringVar(&q.Cursor, "cursor", "", "continue listing from this `CURSOR`")
+	f.BoolVar(&all, "all", false, "list all runs, ignoring --limit")
+	f.BoolVar(&q.Mine, "mine", false, "only runs that are waiting for your approval")
 	f.StringVar(&q.By, "by", "", "only runs that this `USER` started or is an author of")
-	f.StringVar(&q.Environment, "environment", "", "only runs that have been in this `ENVIRONMENT` or want to enter it")
-	f.StringVar(&q.Text, "text", "", "only runs with this `TEXT` in their title, id or commit")
+	f.StringVar(&q.Environment, "environment", "", "only runs that have entered or are waiting for this `ENVIRONMENT`")
+	f.StringVar(&q.Text, "text", "", "only runs with this `TEXT` in their title, ID or commit")
 	f.StringVar(&since, "since", "", "only runs started since this `TIME`: 2026-11-23, 2026-11-23T18:00:00Z, or 7d for the last 7 days")
 	_ = cmd.RegisterFlagCompletionFunc("status", cobra.FixedCompletions(runStatusFilters, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
@@ -85,7 +85,7 @@ func (a *app) parsePastTime(s string) (time.Time, error) {
 	}
 	d, err := workflows.ParseDuration(s)
 	if err != nil {
-		return time.Time{}, usagef("--since %q is neither a day such as 2026-11-23, nor a time such as 2026-11-23T18:00:00Z, nor a duration such as 7d", s)
+		return time.Time{}, usagef("invalid --since %q: use a date such as 2026-11-23, a timestamp such as 2026-11-23T18:00:00Z, or a duration such as 7d", s)
 	}
 	return a.now().Add(-d.D()).UTC(), nil
 }
@@ -95,13 +95,13 @@ func (a *app) printRuns(list events.RunList) {
 		a.printNote("no runs")
 		return
 	}
-	t := table{header: []string{"RUN", "WORKFLOW", "STATUS", "STATE", "BY", "AGE", "DOING", "TITLE"}}
+	t := table{header: []string{"RUN", "WORKFLOW", "STATUS", "STATE", "BY", "AGE", "ACTIVITY", "TITLE"}}
 	for _, r := range list.Runs {
 		t.addRow(r.ID, r.Workflow, displayStatus(r), r.State, r.RequestedBy, formatDuration(a.now().Sub(r.StartedAt)), runActivity(r), r.Title+prefixIfSet(": ", r.Message))
 	}
 	t.print(a.stdout, "")
 	if list.Next != "" {
-		a.printNote("hint: there are more: --cursor %s, --limit, or --all", list.Next)
+		a.printNote("hint: to see more runs, use --cursor %s, --limit or --all", list.Next)
 	}
 }
 

@@ -29,21 +29,22 @@ func (a *app) serverCommand() *cobra.Command {
 		Use:   "server",
 		Short: "Run the engine, with an embedded or external NATS server",
 		Long: `Runs the engine and, unless --nats is set, an embedded NATS server. All data is
-in --data, and every answer means that the data is on disk. The first start
-creates credentials for an administrator (admin.json, mode 0600), which other
-commands find, and for workers on this host (worker.json).
+stored in --data and is written to disk before a request is acknowledged. The
+first start creates credentials for an administrator (admin.json, mode 0600),
+which other commands find automatically, and for workers on this host
+(worker.json).
 
 --workflows watches a folder of definitions. A saved file takes effect within a
-second; a file with errors is reported and changes nothing; a deleted file is
-removed. It can also watch a Git repository:
+second, a file with errors is reported and changes nothing, and deleting a file
+removes its definitions. It can also watch a Git repository:
 git+https://HOST/REPOSITORY#BRANCH:PATH (or git+ssh://, git+file://). The
-repository is read every minute, or at once after a webhook to /v1/webhooks/git,
-with the Git and SSH configuration of the server's user.`,
+repository is polled every minute, and immediately after a webhook to
+/v1/webhooks/git, using the Git and SSH configuration of the server's user.`,
 		Example: `  penstock server --data ./data --workflows ./penstock
   penstock server --workflows git+ssh://git@git.acme.example/release.git#main:penstock
   penstock server --listen 0.0.0.0:4222 --nats-url nats://ci.acme.example:4222   for workers on other hosts
-  penstock server --nats nats://nats-1:4222,nats://nats-2:4222 --creds /etc/penstock/creds   on a NATS cluster of your own
-  penstock server --nats deployments/external.json            the same, with everything in a file`,
+  penstock server --nats nats://nats-1:4222,nats://nats-2:4222 --creds /etc/penstock/creds   on an external NATS cluster
+  penstock server --nats deployments/external.json            the same, configured in a file`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			dir, err := a.serverDataDir()
 			if err != nil {
@@ -57,35 +58,35 @@ with the Git and SSH configuration of the server's user.`,
 				return err
 			}
 			if (o.OIDC.Issuer == "") != (o.OIDC.Client == "") {
-				return usagef("--oidc-issuer and --oidc-client go together")
+				return usagef("--oidc-issuer and --oidc-client must be set together")
 			}
 			return a.serve(cmd.Context(), o, !noRemember)
 		},
 	}
 	f := cmd.Flags()
-	f.StringArrayVar(&o.Workflows, "workflows", nil, "folder `DIR` or repository git+URL#BRANCH:PATH of definitions to put in force and watch; repeatable")
-	f.DurationVar(&o.WorkflowsPoll, "workflows-poll", 0, "interval for checking repositories of definitions (default 1m)")
+	f.StringArrayVar(&o.Workflows, "workflows", nil, "folder `DIR` or repository git+URL#BRANCH:PATH of definitions to apply and watch; repeatable")
+	f.DurationVar(&o.WorkflowsPoll, "workflows-poll", 0, "interval for polling definition repositories (default 1m)")
 	f.StringVar(&secret, "webhook-secret", "", "`FILE` with the secret of the webhook that Git servers send after a push")
-	f.StringVar(&o.Listen, "listen", "", "`ADDRESS` of the embedded NATS server (default 127.0.0.1:4222; port 0 takes a free one)")
-	f.StringVar(&o.HTTP, "http", "", "`ADDRESS` of the HTTP API (default "+engine.DefaultHTTP+"; port 0 takes a free one, none disables it)")
+	f.StringVar(&o.Listen, "listen", "", "`ADDRESS` of the embedded NATS server (default 127.0.0.1:4222; port 0 picks a free port)")
+	f.StringVar(&o.HTTP, "http", "", "`ADDRESS` of the HTTP API (default "+engine.DefaultHTTP+"; port 0 picks a free port, none disables it)")
 	f.StringVar(&o.NATS, "nats-url", "", "`URL` at which others reach the NATS server, if different from --listen: from other hosts, behind a proxy")
 	f.StringVar(&o.URL, "http-url", "", "`URL` at which others reach the HTTP API, if different from --http: behind a proxy, in a container")
-	f.StringVar(&o.OIDC.Issuer, "oidc-issuer", "", "`URL` of the OpenID provider by which people sign in to the web console")
-	f.StringVar(&o.OIDC.Client, "oidc-client", "", "`ID` of this server at the OpenID provider")
-	f.StringVar(&oidcSecret, "oidc-secret-file", "", "`FILE` with the secret of that client")
-	f.StringVar(&o.OIDC.NameClaim, "oidc-username-claim", "email", "`CLAIM` with the name of a person in Roles")
-	f.StringVar(&o.OIDC.GroupsClaim, "oidc-groups-claim", "groups", "`CLAIM` with the groups of a person, which are oidc:GROUP in Roles")
-	f.StringSliceVar(&o.OIDC.Scopes, "oidc-scopes", nil, "`SCOPES` to ask for (default openid,profile,email)")
-	f.StringVar(&o.TLSCert, "tls-cert", "", "`FILE` with the TLS certificate of both listeners and its chain, PEM; read again when it changes")
-	f.StringVar(&o.TLSKey, "tls-key", "", "`FILE` with the key of that certificate")
-	f.StringVar(&o.TLSCA, "tls-ca", "", "`FILE` with the CA behind it, for credentials, if systems do not trust it by themselves")
-	f.StringVar(&o.Sync, "sync", "always", "when to sync records to disk: always, or lazy (a power cut loses up to two minutes)")
+	f.StringVar(&o.OIDC.Issuer, "oidc-issuer", "", "`URL` of the OpenID provider for signing in to the web console")
+	f.StringVar(&o.OIDC.Client, "oidc-client", "", "client `ID` of this server at the OpenID provider")
+	f.StringVar(&oidcSecret, "oidc-secret-file", "", "`FILE` with the OpenID client secret")
+	f.StringVar(&o.OIDC.NameClaim, "oidc-username-claim", "email", "`CLAIM` that contains the user name used in Roles")
+	f.StringVar(&o.OIDC.GroupsClaim, "oidc-groups-claim", "groups", "`CLAIM` that contains the user's groups, which Roles refer to as oidc:GROUP")
+	f.StringSliceVar(&o.OIDC.Scopes, "oidc-scopes", nil, "`SCOPES` to request (default openid,profile,email)")
+	f.StringVar(&o.TLSCert, "tls-cert", "", "PEM `FILE` with the TLS certificate and chain for both listeners; reloaded when it changes")
+	f.StringVar(&o.TLSKey, "tls-key", "", "`FILE` with the private key for --tls-cert")
+	f.StringVar(&o.TLSCA, "tls-ca", "", "`FILE` with the CA for --tls-cert, to include in credentials if clients do not already trust it")
+	f.StringVar(&o.Sync, "sync", "always", "when to sync records to disk: always, or lazy (a power failure loses up to two minutes)")
 	addExternalNATSFlags(cmd, &o)
-	f.Var((*byteSize)(&o.MaxStore), "max-store", "maximum `BYTES` of stored data, such as 20GiB (default: 80 % of the free disk at the first start; with your own NATS server, its limit)")
+	f.Var((*byteSize)(&o.MaxStore), "max-store", "maximum `BYTES` of stored data, such as 20GiB (default: 80% of the free disk space at the first start; with an external NATS server, its limit)")
 	f.DurationVar(&o.KeepRecords, "keep-records", 24*time.Hour, "how long to keep the records of an ended run outside the audit log, which keeps them forever (negative: forever)")
-	f.DurationVar(&o.Heartbeat, "heartbeat", 0, "how often workers report (default 2s)")
-	f.DurationVar(&o.HeartbeatTimeout, "heartbeat-timeout", 0, "a worker is lost after this time without a report (default 20s)")
-	f.BoolVar(&debug, "debug", false, "log details")
+	f.DurationVar(&o.Heartbeat, "heartbeat", 0, "interval between worker heartbeats (default 2s)")
+	f.DurationVar(&o.HeartbeatTimeout, "heartbeat-timeout", 0, "time without a heartbeat after which a worker is considered lost (default 20s)")
+	f.BoolVar(&debug, "debug", false, "enable debug logging")
 	f.BoolVar(&noRemember, "no-remember", false, "do not let other commands find this server automatically")
 	return cmd
 }
@@ -97,8 +98,8 @@ func addExternalNATSFlags(cmd *cobra.Command, o *engine.Options) {
 	f.StringVar(&o.External, "nats", "", "`URL` or JSON FILE of a NATS server to use instead of the embedded one; URLs are separated by commas")
 	f.StringVar(&o.Creds, "creds", "", "`DIR` with ACCOUNT.creds for each of ENGINE, WORK_default, NOTIFY and EXT_default ($NATS_CREDS)")
 	f.StringVar(&o.Context, "context", "", "`NAME` of the nats client's contexts: NAME, NAME-work, NAME-notify and NAME-ext ($NATS_CONTEXT)")
-	f.IntVar(&o.Replicas, "replicas", 0, "copies of every stream (default: as they are; 3 on a new cluster of three servers)")
-	f.BoolVar(&o.Strict, "strict", false, "refuse a NATS server that could lose acknowledged data: fewer than three copies, or not synced to disk")
+	f.IntVar(&o.Replicas, "replicas", 0, "number of replicas for each stream (default: unchanged; 3 on a new cluster of three servers)")
+	f.BoolVar(&o.Strict, "strict", false, "reject a NATS server that could lose acknowledged data because it has fewer than three replicas or does not sync to disk")
 }
 
 // minSecretLength is the minimum length of a secret read from a file.
@@ -119,7 +120,7 @@ func readSecretFile(flag, file string) (string, error) {
 	}
 	secret := strings.TrimSpace(string(text))
 	if len(secret) < minSecretLength {
-		return "", usagef("%s: the secret in %s has %d characters; it needs %d at least", flag, file, len(secret), minSecretLength).
+		return "", usagef("%s: the secret in %s has %d characters; at least %d are required", flag, file, len(secret), minSecretLength).
 			withHint("openssl rand -hex 32 > %s", file)
 	}
 	return secret, nil
@@ -136,7 +137,7 @@ func (a *app) serverDataDir() (string, error) {
 	}
 	home, err := os.UserHomeDir()
 	if err != nil {
-		return "", fmt.Errorf("where to store data: %w; name a folder with --data", err)
+		return "", fmt.Errorf("cannot determine the data directory: %w; specify one with --data", err)
 	}
 	return filepath.Join(home, ".local", "share", "penstock"), nil
 }
@@ -155,7 +156,7 @@ func (a *app) serve(ctx context.Context, o engine.Options, remember bool) error 
 	err := a.serveOnce(ctx, o, func(e *engine.Engine) error {
 		if remember {
 			if err := rememberServer(admin, o.Workflows...); err != nil {
-				a.noteOrLog(o.Log, "the server is not remembered for other commands: "+err.Error())
+				a.noteOrLog(o.Log, "other commands will not find this server automatically: "+err.Error())
 			} else {
 				remembered = true
 			}
@@ -163,7 +164,7 @@ func (a *app) serve(ctx context.Context, o engine.Options, remember bool) error 
 		return a.printServerReady(e, o)
 	})
 	for delay := time.Second; errors.Is(err, engine.ErrFrozen) && ctx.Err() == nil; delay = min(2*delay, time.Minute) {
-		o.Log.Error("the engine is started again", "in", delay, "error", err)
+		o.Log.Error("restarting the engine", "in", delay, "error", err)
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
@@ -243,11 +244,11 @@ func withServerStartHint(err error, dir string) error {
 	f := &failure{exitCode: exitFailed, code: "failed", message: stripControlChars(err.Error())}
 	switch {
 	case strings.Contains(err.Error(), "in use by another penstock server"):
-		return f.withHint("it is already running: penstock status --data %s", shellQuote(dir))
+		return f.withHint("a server is already running: penstock status --data %s", shellQuote(dir))
 	case strings.Contains(err.Error(), syscall.EADDRINUSE.Error()):
-		hint := "other addresses: --listen 127.0.0.1:4223 --http 127.0.0.1:8421"
+		hint := "to use other addresses: --listen 127.0.0.1:4223 --http 127.0.0.1:8421"
 		for _, s := range reachableServers(listLocalServers()) {
-			hint = fmt.Sprintf("this server runs, and may have it: penstock status --data %s\n", shellQuote(s.dataDir())) + hint
+			hint = fmt.Sprintf("this running server may be using the address: penstock status --data %s\n", shellQuote(s.dataDir())) + hint
 		}
 		return f.withHint("%s", hint)
 	}
@@ -283,7 +284,7 @@ func exitOnSecondSignal(ctx context.Context, w io.Writer) {
 	ch := make(chan os.Signal, 1)
 	signal.Notify(ch, os.Interrupt, syscall.SIGTERM)
 	sig := <-ch
-	fmt.Fprintln(w, "stopped at once")
+	fmt.Fprintln(w, "stopped immediately")
 	os.Exit(exitCodeForSignal(sig))
 }
 

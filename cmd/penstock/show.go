@@ -37,19 +37,19 @@ func (a *app) showCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show WORKFLOW|KIND|FILE|DIR|-|KIND/NAME[@DIGEST]",
 		Short: "Print a workflow, a task kind or any other definition, current or past",
-		Long: `Prints a workflow as written. --expanded prints it in full, as valid YAML with
-the same meaning. Lines marked with "+" come from elsewhere: defaults,
-transitions with their outcomes, deployment steps, people who can fill a quorum,
-and the rules of environments and policies.
+		Long: `Prints a workflow as written. --expanded prints it in full, as equivalent valid
+YAML. Lines marked with "+" come from elsewhere: defaults, transitions with
+their outcomes, deployment steps, users who can meet a quorum, and the rules of
+environments and policies.
 
-A file needs no server. Name the whole folder if definitions refer to each
-other. A name without a path is a workflow in force, or a task kind such as
+A file needs no server. Specify the whole folder if definitions refer to each
+other. A name without a path is an active workflow, or a task kind such as
 build, whose inputs and outputs are listed.
 
 KIND/NAME, such as Roles/people, prints any definition, with its source and when
-it took effect. Comments give the next five times of schedules, windows and
-freezes, by the clock of their time zone. @DIGEST (or its beginning) and --at select an earlier version;
-penstock audit definitions lists them.`,
+it took effect. Comments show the next five occurrences of schedules, deployment
+windows and freezes, in their time zone. @DIGEST (or a prefix of it) and --at
+select an earlier version; penstock audit definitions lists the versions.`,
 		Example: `  penstock show release
   penstock show build
   penstock show penstock/ --expanded
@@ -62,7 +62,7 @@ penstock audit definitions lists them.`,
 				return a.showDefinitionVersion(cmd, q, at, expanded)
 			}
 			if at != "" {
-				return usagef("--at is for a definition by its kind and name, such as Workflow/%s", arg[0])
+				return usagef("--at requires KIND/NAME, such as Workflow/%s", arg[0])
 			}
 			w, set, err := a.loadWorkflow(cmd.Context(), arg[0], name)
 			if kind := findTaskKind(set, arg[0]); err != nil && kind != nil && !isFileArg(arg[0]) {
@@ -80,9 +80,9 @@ penstock audit definitions lists them.`,
 			return printResult(a, shown, a.printWorkflow)
 		},
 	}
-	cmd.Flags().BoolVar(&expanded, "expanded", false, "add defaults, and what environments and policies require")
+	cmd.Flags().BoolVar(&expanded, "expanded", false, "include defaults and the requirements of environments and policies")
 	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the workflow, if a file has several")
-	cmd.Flags().StringVar(&at, "at", "", "the version in force at the end of this `DAY`, or at a time")
+	cmd.Flags().StringVar(&at, "at", "", "show the version that was active at the end of this `DAY`, or at a time")
 	return cmd
 }
 
@@ -114,7 +114,7 @@ func parseAtFlag(at string) (time.Time, error) {
 // showDefinitionVersion prints the active version of a definition or an earlier one.
 func (a *app) showDefinitionVersion(cmd *cobra.Command, q events.ShowDefinition, at string, expanded bool) error {
 	if expanded {
-		return usagef("--expanded is for a workflow in force, by its name alone, or in a file").withHint("penstock show %s --expanded", q.Name)
+		return usagef("--expanded requires a file or the name of an active workflow, not KIND/NAME").withHint("penstock show %s --expanded", q.Name)
 	}
 	var err error
 	if q.At, err = parseAtFlag(at); err != nil {
@@ -130,7 +130,7 @@ func (a *app) showDefinitionVersion(cmd *cobra.Command, q events.ShowDefinition,
 	}
 	return printResult(a, d, func(showVersionOutput) {
 		a.printOrigin(d.DefinitionText)
-		activePeriod := "in force"
+		activePeriod := "active"
 		if d.Since != nil {
 			activePeriod += " since " + formatTime(*d.Since)
 		}
@@ -164,7 +164,7 @@ func expandWorkflowText(set *parse.Set, w *workflows.Workflow) (string, error) {
 func (a *app) printWorkflow(d showWorkflowOutput) {
 	a.printOrigin(d.DefinitionText)
 	if d.Expanded {
-		fmt.Fprintf(a.stdout, "# In full. Lines marked with %q are not in the file.\n", strings.TrimSpace(parse.Added))
+		fmt.Fprintf(a.stdout, "# Expanded. Lines marked with %q are not in the file.\n", strings.TrimSpace(parse.Added))
 	}
 	a.printUpcomingTimes(d.Next)
 	fmt.Fprint(a.stdout, stripControlChars(d.Text))
@@ -180,7 +180,7 @@ func (a *app) printOrigin(d events.DefinitionText) {
 	case from == "":
 		from = cmp.Or(d.Source, "stdin")
 	case d.Source != "":
-		from += ", of " + d.Source
+		from += " in " + d.Source
 	}
 	fmt.Fprintf(a.stdout, "# %s %s, %s, from %s\n", oneLine(d.Kind), oneLine(d.Name), shortDigest(d.Digest), oneLine(from))
 	if d.Commit != "" || d.Author != "" {
@@ -257,7 +257,7 @@ func (a *app) printUpcomingTimes(list []upcomingTime) {
 	for _, t := range list {
 		if t.Key != key {
 			key = t.Key
-			fmt.Fprintf(a.stdout, "# next times of %s:\n", key)
+			fmt.Fprintf(a.stdout, "# upcoming times for %s:\n", key)
 		}
 		line := "now"
 		if t.From != nil {
@@ -304,7 +304,7 @@ func (a *app) printTaskKind(k *workflows.TaskKind) error {
 		return a.printJSON(view)
 	}
 	runs := map[string]string{events.RunsOnce: "must not run twice", events.RunsRepeatable: "may run twice"}[view.Runs]
-	fmt.Fprintf(a.stdout, "Task kind %s: %s\n", oneLine(view.Kind), oneLine(joinWords(cmp.Or(view.About, "a worker of your own does it")+";", runs)))
+	fmt.Fprintf(a.stdout, "Task kind %s: %s\n", oneLine(view.Kind), oneLine(joinWords(cmp.Or(view.About, "runs on a custom worker")+";", runs)))
 	for _, part := range []struct {
 		name   string
 		fields []fieldView

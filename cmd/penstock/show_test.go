@@ -17,7 +17,7 @@ func formatShowDate(year int, month time.Month, day int, rest string) string {
 func TestShow_UpcomingScheduleTimes(t *testing.T) {
 	const trigger = "spec:\n  triggers: [{schedule: {cron: '0 9 1 7 *', timezone: Europe/Helsinki}}]\n"
 	got := runCLIWithStdin(t, strings.Replace(activeWorkflowYAML, "spec:\n", trigger, 1), "show", "-")
-	want := "# next times of spec.triggers[0].schedule:\n"
+	want := "# upcoming times for spec.triggers[0].schedule:\n"
 	for i := range 5 {
 		want += "#   " + formatShowDate(now.Year()+i, 7, 1, "09:00 +03:00\n")
 	}
@@ -34,7 +34,7 @@ func TestShow_UpcomingBiweeklyTimes(t *testing.T) {
 	for range 2 { // start a week later the second time, for the other phase
 		trigger := fmt.Sprintf("spec:\n  triggers: [{schedule: {cron: '0 9 * * *', rrule: 'FREQ=WEEKLY;INTERVAL=2;BYDAY=FR', from: '%s'}}]\n", first.Format(time.DateOnly))
 		got := runCLIWithStdin(t, strings.Replace(activeWorkflowYAML, "spec:\n", trigger, 1), "show", "-")
-		want := "# next times of spec.triggers[0].schedule:\n"
+		want := "# upcoming times for spec.triggers[0].schedule:\n"
 		for i := range 5 {
 			want += "#   " + formatShowDate(first.Year(), first.Month(), first.Day()+14*i, "09:00 +00:00\n")
 		}
@@ -63,8 +63,8 @@ spec:
 	f.stubResults(events.VerbShowDefinition, shown)
 	got := runCLI(t, "show", "Environment/production").out
 	for _, want := range []string{
-		"# next times of spec.windows.allow:\n", " 16:00 +0",
-		"# next times of spec.windows.freeze:\n",
+		"# upcoming times for spec.windows.allow:\n", " 16:00 +0",
+		"# upcoming times for spec.windows.freeze:\n",
 		formatShowDate(year, 12, 18, "00:00 +02:00 to ") + formatShowDate(year, 12, 27, "00:00 +02:00: Christmas\n"),
 		formatShowDate(year+2, 7, 1, "00:00 +03:00 to ") + formatShowDate(year+2, 7, 2, "00:00 +03:00\n"),
 	} {
@@ -77,7 +77,7 @@ spec:
 	}
 	shown.Until = &now
 	f.stubResults(events.VerbShowDefinition, shown)
-	if got := runCLI(t, "show", "Environment/production").out; strings.Contains(got, "next times") {
+	if got := runCLI(t, "show", "Environment/production").out; strings.Contains(got, "upcoming times") {
 		t.Errorf("what is no longer in force has no next times:\n%s", got)
 	}
 }

@@ -12,7 +12,7 @@ import (
 func (a *app) statusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
-		Short: "Show the state of the server and its workers",
+		Short: "Show the status of the server and its workers",
 		Example: `  penstock status
   penstock status -o json | jq '.workers[].kinds'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -25,23 +25,23 @@ func (a *app) printStatus(info events.ServerInfo) {
 	printFields(a.stdout, "", "Not ready", info.NotReady, "Degraded", strings.Join(info.Degraded, "; "),
 		"Server", joinWords(info.Instance, info.Version), "Started", a.formatRelativeTime(&info.StartedAt, "ago"),
 		"NATS", info.NATS, "HTTP", info.HTTP, "Data", info.Data, "Owner", formatOwner(info),
-		"Runs", fmt.Sprintf("%d, of which %d wait for people", info.Runs, info.Waiting))
+		"Runs", fmt.Sprintf("%d (%d waiting for user action)", info.Runs, info.Waiting))
 	if len(info.Untold) > 0 {
-		a.printUndelivered([]string{"messages were not delivered, of " + strings.Join(info.Untold, ", ") + ": penstock why " + info.Untold[0]})
+		a.printUndelivered([]string{"notifications were not delivered for " + strings.Join(info.Untold, ", ") + "; see penstock why " + info.Untold[0]})
 	}
 	if len(info.FlagDebts) > 0 {
-		printFields(a.stdout, "", "Old flags", strings.Join(info.FlagDebts, ", ")+": everybody gets the same of them. penstock flags")
+		printFields(a.stdout, "", "Stale flags", strings.Join(info.FlagDebts, ", ")+" (same value for all users); see penstock flags")
 	}
 	for _, c := range info.EndingCredentials {
-		printFields(a.stdout, "", "Ends soon", fmt.Sprintf("%s %s, on %s: penstock auth %s renew %s", c.Kind, c.Name, a.formatRelativeTime(&c.ExpiresAt, "left"), c.Kind, shellQuote(c.Name)))
+		printFields(a.stdout, "", "Expires soon", fmt.Sprintf("%s %s, on %s: penstock auth %s renew %s", c.Kind, c.Name, a.formatRelativeTime(&c.ExpiresAt, "left"), c.Kind, shellQuote(c.Name)))
 	}
 	a.printEngines(info.Engines)
 	a.printSources(info.Sources)
 	if len(info.Workers) == 0 {
-		a.printNote("no workers are connected, so no task starts\nhint: penstock worker")
+		a.printNote("no workers are connected, so no tasks can start\nhint: penstock worker")
 		return
 	}
-	t := table{header: []string{"WORKER", "POOL", "KINDS", "BUSY", "HOST", "VERSION", "SEEN"}}
+	t := table{header: []string{"WORKER", "POOL", "KINDS", "BUSY", "HOST", "VERSION", "LAST SEEN"}}
 	for _, w := range info.Workers {
 		t.addRow(w.Worker, w.Pool, strings.Join(w.Kinds, ","), strconv.Itoa(w.Busy)+"/"+strconv.Itoa(w.Slots), w.Host, w.Version,
 			formatDuration(a.now().Sub(w.SeenAt))+" ago")
@@ -50,7 +50,7 @@ func (a *app) printStatus(info events.ServerInfo) {
 	t.print(a.stdout, "")
 	for _, w := range info.Workers {
 		if !w.Trusts(info.TaskKeys) {
-			a.printNote("worker %s takes no tasks, because its credential has an outdated signing key; create a new one with penstock auth worker add", w.Worker)
+			a.printNote("worker %s cannot accept tasks, because its credential has an outdated signing key; create a new one with penstock auth worker add", w.Worker)
 		}
 	}
 }
@@ -61,20 +61,20 @@ func formatOwner(info events.ServerInfo) string {
 	case info.Owner == "" && info.Installation == "": // response from an older server
 		return ""
 	case info.Wide == 1:
-		return "none. 1 permission allows more than its limits say: penstock access --wide"
+		return "none; 1 permission is broader than its declared scope: penstock access --wide"
 	case info.Wide > 1:
-		return fmt.Sprintf("none. %d permissions allow more than their limits say: penstock access --wide", info.Wide)
+		return fmt.Sprintf("none; %d permissions are broader than their declared scope: penstock access --wide", info.Wide)
 	case info.Owner == "":
-		return "none: penstock admin owner names one"
+		return "none; set one with penstock admin owner"
 	case info.Owner == "apply":
-		return "nobody but administrators, and roles that may do everything"
+		return "administrators and roles with full access only"
 	}
 	return info.Owner
 }
 
 // printEngines prints a table of engines if there are several or one has a problem.
 func (a *app) printEngines(engines []events.EngineInfo) {
-	t := table{header: []string{"ENGINE", "VERSION", "PARTITIONS", "DOES", "STATE"}}
+	t := table{header: []string{"ENGINE", "VERSION", "PARTITIONS", "DUTIES", "STATE"}}
 	hasProblem := false
 	for _, e := range engines {
 		state := []string{}
@@ -83,17 +83,17 @@ func (a *app) printEngines(engines []events.EngineInfo) {
 		}
 		state = append(state, events.StoppedLines(e.Stopped)...)
 		for _, p := range e.Differ {
-			state = append(state, fmt.Sprintf("partition %d goes on, but a decision comes out otherwise when it is made again: %s", p.Partition, p.Reason))
+			state = append(state, fmt.Sprintf("partition %d is running, but a decision replays to a different result: %s", p.Partition, p.Reason))
 		}
 		if e.Clock != "" {
-			state = append(state, "timers are held: "+e.Clock)
+			state = append(state, "timers are paused: "+e.Clock)
 		}
 		for _, name := range e.Folders {
-			state = append(state, "its copy of "+name+" is not what is in force")
+			state = append(state, "its copy of "+name+" differs from the active definitions")
 		}
 		hasProblem = hasProblem || len(state) > 0
 		if len(state) == 0 {
-			state = []string{"good"}
+			state = []string{"ok"}
 		}
 		t.addRow(e.Instance, e.Version, strconv.Itoa(e.Partitions), strings.Join(e.Singletons, ","), strings.Join(state, "; "))
 	}
@@ -109,9 +109,9 @@ func (a *app) printSources(sources []events.DefinitionSource) {
 	if len(sources) == 0 {
 		return
 	}
-	t := table{header: []string{"DEFINITIONS FROM", "COMMIT", "AUTHOR", "READ", "STATE"}}
+	t := table{header: []string{"DEFINITION SOURCE", "COMMIT", "AUTHOR", "LAST READ", "STATE"}}
 	for _, src := range sources {
-		state := "good"
+		state := "ok"
 		switch {
 		case src.Error != "":
 			state = joinWords("not read since", a.formatRelativeTime(src.Since, "ago")) + ": " + src.Error

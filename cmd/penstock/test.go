@@ -38,16 +38,16 @@ func (a *app) testCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "test FILE|DIR|-...",
 		Short: "Test workflows with their scenarios, without a server",
-		Long: `Runs scenarios, which are tests of workflows, in virtual time and on the
-engine's own code. It needs no server. It shows unexpected results, the path of
-each run, and how much of each workflow is covered.
+		Long: `Runs scenarios, which are tests of workflows, in virtual time using the engine's
+own code. No server is needed. It shows unexpected results, the path of each
+run, and the coverage of each workflow.
 
 The exit code is 0 if all scenarios pass, 1 if one fails or --cover-min is not
 reached, and 2 if the files have errors.
 
---generate writes scenarios for transitions that none covers. --mutate changes
-the rules one at a time and lists changes that no scenario detects; with
---strict there must be none.`,
+--generate writes scenarios for uncovered transitions. --mutate changes the
+rules one at a time and lists the changes that no scenario detects; with
+--strict, any undetected change fails the test.`,
 		Example: `  penstock test penstock/
   penstock test penstock/ -v --run 'second approver'
   penstock test penstock/ --cover-min 90 --junit report.xml
@@ -74,20 +74,20 @@ the rules one at a time and lists changes that no scenario detects; with
 func (f *testFlags) validate() (*regexp.Regexp, error) {
 	switch {
 	case f.coverMin < 0 || f.coverMin > 100:
-		return nil, usagef("--cover-min %d: a percentage is from 0 to 100", f.coverMin)
+		return nil, usagef("invalid --cover-min %d: must be between 0 and 100", f.coverMin)
 	case f.out != "" && !f.generate:
-		return nil, usagef("--out needs --generate")
+		return nil, usagef("--out requires --generate")
 	case f.strict && !f.mutate:
-		return nil, usagef("--strict needs --mutate")
+		return nil, usagef("--strict requires --mutate")
 	case f.generate && f.mutate:
 		return nil, usagef("use either --generate or --mutate")
 	}
 	if _, err := os.Stat(f.out); f.out != "" && err == nil {
-		return nil, usagef("%s already exists and is not overwritten", f.out)
+		return nil, usagef("%s already exists and will not be overwritten", f.out)
 	}
 	only, err := regexp.Compile(f.run)
 	if err != nil {
-		return nil, usagef("--run %q is not a regular expression: %s", f.run, strings.TrimPrefix(err.Error(), "error parsing regexp: "))
+		return nil, usagef("--run %q is not a valid regular expression: %s", f.run, strings.TrimPrefix(err.Error(), "error parsing regexp: "))
 	}
 	return only, nil
 }
@@ -123,10 +123,10 @@ func (a *app) runTests(f testFlags, arg []string) error {
 	}
 	if n := len(set.Catalog().Scenarios); len(t.results) == 0 && n > 0 {
 		return usagef("--run %q matches none of the %s in %s", f.run, formatCount(n, "scenario"), strings.Join(arg, ", ")).
-			withHint(`it is compared with "workflow: name"; penstock test -v lists them`)
+			withHint(`the pattern is matched against "workflow: name"; run penstock test -v to list the scenarios`)
 	}
 	if len(t.results) == 0 {
-		return usagef("there is no scenario in %s", strings.Join(arg, ", ")).withHint("a scenario is a document of kind Scenario; penstock init creates one")
+		return usagef("no scenarios found in %s", strings.Join(arg, ", ")).withHint("a scenario is a document of kind Scenario; penstock init creates one")
 	}
 	if f.mutate && t.failed == 0 {
 		t.runMutationTests()
@@ -209,16 +209,16 @@ func (t *testResults) exitError(f testFlags) error {
 		return &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf("%d of %s failed", t.failed, formatCount(len(t.results), "scenario"))}
 	}
 	if f.strict && len(t.survivors) > 0 {
-		return &failure{exitCode: exitFailed, code: "unnoticed", message: fmt.Sprintf("%s in the rules that no scenario detects", formatCount(len(t.survivors), "change"))}
+		return &failure{exitCode: exitFailed, code: "unnoticed", message: fmt.Sprintf("no scenario detects %s to the rules", formatCount(len(t.survivors), "change"))}
 	}
 	var below []string
 	for _, c := range t.coverage {
 		if p := percent(c.Count("")); p < f.coverMin {
-			below = append(below, fmt.Sprintf("%s %d %%", c.Workflow, p))
+			below = append(below, fmt.Sprintf("%s %d%%", c.Workflow, p))
 		}
 	}
 	if len(below) > 0 {
-		fail := &failure{exitCode: exitFailed, code: "uncovered", message: fmt.Sprintf("less than %d %% is covered: %s", f.coverMin, strings.Join(below, ", "))}
+		fail := &failure{exitCode: exitFailed, code: "uncovered", message: fmt.Sprintf("coverage is below %d%%: %s", f.coverMin, strings.Join(below, ", "))}
 		if !f.verbose {
 			return fail.withHint("-v shows what is not covered; --generate writes scenarios")
 		}
@@ -285,7 +285,7 @@ func (a *app) generateScenarios(f testFlags, t *testResults) error {
 		for _, it := range c.Items {
 			if !it.Covered && it.Sort != scenario.SortRule {
 				left++
-				a.printNote("%s: found no scenario for %s %s", it.Pos, it.Sort, oneLine(it.Name))
+				a.printNote("%s: cannot generate a scenario for %s %s", it.Pos, it.Sort, oneLine(it.Name))
 			}
 		}
 	}
@@ -294,7 +294,7 @@ func (a *app) generateScenarios(f testFlags, t *testResults) error {
 		a.printNote("every state and transition is covered")
 		return nil
 	case n == 0:
-		return &failure{exitCode: exitFailed, code: "failed", message: "no scenario was found"}
+		return &failure{exitCode: exitFailed, code: "failed", message: "no scenario could be generated"}
 	case f.out == "":
 		_, err := a.stdout.Write(b.Bytes())
 		return err
@@ -319,7 +319,7 @@ func formatScenarioEnd(r *scenario.Result) string {
 	case r.At == "":
 		return "not started"
 	case r.Outcome == "":
-		return "waits in " + r.At + " after " + formatVirtualTime(r.Took)
+		return "waiting in " + r.At + " after " + formatVirtualTime(r.Took)
 	}
 	return r.Outcome + " after " + formatVirtualTime(r.Took)
 }
@@ -338,10 +338,10 @@ func (a *app) printFailedScenario(r *scenario.Result) {
 			fmt.Fprintf(a.stdout, "      %s\n", colorize(a.stdout, word, stripControlChars(line)))
 		}
 	}
-	fmt.Fprintf(a.stdout, "  how it went:\n")
+	fmt.Fprintf(a.stdout, "  timeline:\n")
 	a.printTimeline(r, "      ")
 	if len(r.Waiting) > 0 {
-		fmt.Fprintf(a.stdout, "  what it waits for:\n")
+		fmt.Fprintf(a.stdout, "  waiting for:\n")
 		for _, reason := range r.Waiting {
 			fmt.Fprintf(a.stdout, "      %s: %s\n", oneLine(reason.State), oneLine(reason.Summary))
 			for _, line := range formatRuleErrors(reason) {
@@ -469,7 +469,7 @@ func writeJUnit(name string, t *testResults) error {
 		err = os.WriteFile(name, p, 0o644)
 	}
 	if err != nil {
-		return &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf("the report cannot be written: %s", err)}
+		return &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf("cannot write the report: %s", err)}
 	}
 	return nil
 }

@@ -182,7 +182,7 @@ func formatScenarioFailures(r *scenario.Result) string {
 		}
 	}
 	for _, reason := range r.Waiting {
-		fmt.Fprintf(&b, "after %s it waits: %s %s\n", r.Took.Round(time.Millisecond), reason.State, reason.Summary)
+		fmt.Fprintf(&b, "still waiting after %s: %s %s\n", r.Took.Round(time.Millisecond), reason.State, reason.Summary)
 		for _, line := range formatRuleErrors(reason) {
 			fmt.Fprintf(&b, "    %s\n", line)
 		}

@@ -79,7 +79,7 @@ func TestDiffLines(t *testing.T) {
 }
 
 func TestWriteJUnit_ReportsWriteError(t *testing.T) {
-	if err := writeJUnit(filepath.Join(t.TempDir(), "no", "report.xml"), &testResults{}); err == nil || !strings.Contains(err.Error(), "cannot be written") {
+	if err := writeJUnit(filepath.Join(t.TempDir(), "no", "report.xml"), &testResults{}); err == nil || !strings.Contains(err.Error(), "cannot write the report") {
 		t.Error(err)
 	}
 	name := filepath.Join(t.TempDir(), "report.xml")
@@ -123,7 +123,7 @@ func TestDocumentation_ScenariosBehaveAsDescribed(t *testing.T) {
 			a.printFailedScenario(r)
 		}
 	}
-	failure, _, _ := strings.Cut(out.String(), "  how it went") // the page omits the timeline
+	failure, _, _ := strings.Cut(out.String(), "  timeline") // the page omits the timeline
 	pages.Holds(t, "docs/testing.md", "failure", "```text\n"+failure+"```", *update)
 }
 
@@ -176,7 +176,7 @@ func TestEval_OnRun(t *testing.T) {
 	for _, want := range []struct {
 		exit      int
 		out, tell string
-	}{{0, "true\n\nPART  VALUE\n  a   true\n", ""}, {1, "", "has no value: no such key: authors"}, {2, "", "there is no field x"}} {
+	}{{0, "true\n\nPART  VALUE\n  a   true\n", ""}, {1, "", "cannot evaluate the expression: no such key: authors"}, {2, "", "there is no field x"}} {
 		got := runCLI(t, "eval", "a && b", "--run", "k3f9")
 		if got.code != want.exit || got.out != want.out || !strings.Contains(got.stderr, want.tell) {
 			t.Errorf("%+v, want %+v", got, want)

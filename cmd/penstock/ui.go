@@ -19,9 +19,9 @@ func (a *app) uiCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ui",
 		Short: "Open the web console, signed in",
-		Long: `Opens the web console in your browser, signed in as the person of your
-credential. Where there is no browser it prints the address, which signs in once,
-within a minute.`,
+		Long: `Opens the web console in your browser, signed in as the user of your credential.
+If there is no browser, it prints a single-use sign-in link that expires in one
+minute.`,
 		Example: `  penstock ui
   penstock ui --print        # to open it on another machine`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -31,11 +31,11 @@ within a minute.`,
 					return
 				}
 				fmt.Fprintln(a.stdout, link.URL)
-				a.printNote("this address signs you in once, within a minute")
+				a.printNote("this sign-in link works once and expires in one minute")
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&print, "print", false, "print the address instead of opening a browser")
+	cmd.Flags().BoolVar(&print, "print", false, "print the link instead of opening a browser")
 	return cmd
 }
 
@@ -52,7 +52,7 @@ func (a *app) openBrowser(ctx context.Context, url string) error {
 		open = []string{"rundll32", "url.dll,FileProtocolHandler"}
 	default:
 		if cmp.Or(os.Getenv("DISPLAY"), os.Getenv("WAYLAND_DISPLAY")) == "" {
-			return fmt.Errorf("there is no display")
+			return fmt.Errorf("no display available")
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, browserLaunchTimeout)

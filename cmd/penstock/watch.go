@@ -22,10 +22,10 @@ func (a *app) watchCommand() *cobra.Command {
 	var exitStatus bool
 	cmd := &cobra.Command{
 		Use:   "watch RUN",
-		Short: "Follow a run to its end, one line per event",
+		Short: "Follow a run until it ends, one line per event",
 		Long: `Follows a run until it ends and prints one line per event. If a command fails,
 its last output is shown. The exit code is 7 if the run does not succeed. With
---exit-status the command stops with 6 when the run waits for people.`,
+--exit-status, the command exits with 6 when the run is waiting for user action.`,
 		Example: `  penstock watch k3f9
   penstock watch k3f9 -o json | jq -r .type`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
@@ -36,7 +36,7 @@ its last output is shown. The exit code is 7 if the run does not succeed. With
 			return a.watchRun(cmd.Context(), run.ID, exitStatus)
 		},
 	}
-	cmd.Flags().BoolVar(&exitStatus, "exit-status", false, "exit with 6 when the run waits for people")
+	cmd.Flags().BoolVar(&exitStatus, "exit-status", false, "exit with 6 when the run is waiting for user action")
 	return cmd
 }
 
@@ -49,7 +49,7 @@ func (a *app) watchRun(ctx context.Context, run string, stopWaiting bool) error 
 	if ctx.Err() == nil {
 		return err
 	}
-	resumeHint := fmt.Sprintf("run %s continues; penstock watch %s", run, run)
+	resumeHint := fmt.Sprintf("run %s is still running; to follow it: penstock watch %s", run, run)
 	if f, ok := errors.AsType[*failure](context.Cause(ctx)); ok { // --timeout
 		return f.withHint("%s", resumeHint)
 	}

@@ -145,7 +145,7 @@ func TestWatch_Timeout(t *testing.T) {
 	f.stubResults(events.VerbGet, waitingRun())
 	f.stubEventPages(nil, 0)
 	got := runCLI(t, "watch", "k3f9", "--timeout", "300ms")
-	if got.code != exitTimeout || !strings.Contains(got.stderr, "continues; penstock watch "+runID) {
+	if got.code != exitTimeout || !strings.Contains(got.stderr, "is still running; to follow it: penstock watch "+runID) {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
@@ -160,7 +160,7 @@ func TestWatch_InterruptExitsWith130(t *testing.T) {
 	})
 	var out, stderr strings.Builder
 	code := newApp(strings.NewReader(""), &out, &stderr).execute(ctx, []string{"watch", "k3f9"})
-	if code != exitInterrupt || !strings.Contains(stderr.String(), "continues") {
+	if code != exitInterrupt || !strings.Contains(stderr.String(), "is still running") {
 		t.Errorf("exit %d\n%s", code, stderr.String())
 	}
 }

@@ -12,19 +12,19 @@ func (a *app) whyCommand() *cobra.Command {
 	var at int64
 	cmd := &cobra.Command{
 		Use:   "why RUN",
-		Short: "Explain what a run waits for, or how it ended",
-		Long: `Shows what a run waits for: each rule with the values it read, what is missing,
-who can act, who cannot and why, and the deadline. For a run that has ended it
-shows how it ended.
+		Short: "Explain what a run is waiting for, or how it ended",
+		Long: `Shows what a run is waiting for: each rule with its input values, what is
+missing, who can act, who cannot and why, and the deadline. For a run that has
+ended, it shows how it ended.
 
 --at explains a single record: the input, each condition with its values, and
-the transition taken. penstock audit show RUN lists the records.`,
+the transition taken. Run penstock audit show RUN to list the records.`,
 		Example: `  penstock why k3f9
   penstock why k3f9 --at 14
   penstock why k3f9 -o json | jq '.waiting[].missing'`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
 			if cmd.Flags().Changed("at") && at < 1 {
-				return usagef("records are numbered from 1")
+				return usagef("--at must be at least 1")
 			}
 			return fetchAndPrint(cmd.Context(), a, events.VerbWhy, events.GetRun{Run: arg[0], At: at}, a.printWhy)
 		},
@@ -51,7 +51,7 @@ func (a *app) printWhy(why events.WhyView) {
 	a.printOverrides(why.Run.Glass)
 	a.printUndelivered(why.Run.Untold)
 	if len(why.Ended) > 0 {
-		a.printNote("penstock why %s --at NUMBER explains a record; the last one is %d", why.Run.ID, why.Run.Records)
+		a.printNote("to explain a record: penstock why %s --at NUMBER (the last is %d)", why.Run.ID, why.Run.Records)
 	}
 }
 
@@ -77,18 +77,18 @@ func (a *app) printWaitReasonDetails(r events.WaitReason) {
 			if i > 0 {
 				name = ""
 			}
-			fmt.Fprintf(a.stdout, "  %-9s%s\n", name, oneLine(line))
+			fmt.Fprintf(a.stdout, "  %-10s%s\n", name, oneLine(line))
 		}
 	}
 	if len(r.Rules) == 0 {
 		list("rule:", sliceIfSet(r.Rule))
 		list("missing:", r.Missing)
 	}
-	list("have:", r.Have)
-	list("can:", sliceIfSet(strings.Join(r.Can, ", ")))
-	list("cannot:", r.Cannot)
+	list("received:", r.Have)
+	list("eligible:", sliceIfSet(strings.Join(r.Can, ", ")))
+	list("excluded:", r.Cannot)
 	list("since:", sliceIfSet(a.formatRelativeTime(r.Since, "ago")))
-	list("until:", sliceIfSet(a.formatRelativeTime(r.Until, "left")))
+	list("deadline:", sliceIfSet(a.formatRelativeTime(r.Until, "left")))
 	list("content:", sliceIfSet(r.Content))
 	list("try:", r.Next)
 }
@@ -100,22 +100,27 @@ func formatRuleResult(r events.RuleReason) string {
 	case r.Error != "":
 		return "cannot be evaluated"
 	case r.Value == true:
-		return "holds"
+		return "passes"
 	case r.Value == false:
-		return "does not hold"
+		return "fails"
 	}
 	return formatCompactValue(r.Value)
 }
 
 // approvalRuleDescriptions explains the special conditions of an approval.
-var approvalRuleDescriptions = map[string]string{"auto": "if it holds, no approval is needed", "reject": "if it holds, rejections end the approval"}
+var approvalRuleDescriptions = map[string]string{"auto": "if it passes, no approval is needed", "reject": "if it passes, rejections end the approval"}
 
 // printRule prints a rule's result, its inputs and what is missing.
 func (a *app) printRule(r events.RuleReason) {
 	word := formatRuleResult(r)
-	color := map[string]string{"holds": "ok", "does not hold": "waiting"}[word]
-	if r.Error != "" {
+	color := ""
+	switch {
+	case r.Error != "":
 		color = "problem"
+	case r.Value == true:
+		color = "ok"
+	case r.Value == false:
+		color = "waiting"
 	}
 	name := r.Name
 	if meaning := approvalRuleDescriptions[name]; meaning != "" {
@@ -131,7 +136,7 @@ func (a *app) printRule(r events.RuleReason) {
 	}
 	a.printRuleParts(r.Parts)
 	if r.Residual != "" && r.Value != true && r.Residual != r.Source {
-		fmt.Fprintf(a.stdout, "    still to be decided: %s\n", oneLine(r.Residual))
+		fmt.Fprintf(a.stdout, "    unresolved: %s\n", oneLine(r.Residual))
 	}
 	if r.At != "" {
 		fmt.Fprintf(a.stdout, "    in %s, %s\n", oneLine(r.Of), oneLine(r.At))
@@ -151,7 +156,7 @@ func (a *app) printRuleParts(parts []events.EvaluationPart) {
 			continue
 		}
 		if shown++; shown > maxRuleParts {
-			fmt.Fprintf(a.stdout, "      … %d more parts; -o json has them\n", len(parts)-1-maxRuleParts)
+			fmt.Fprintf(a.stdout, "      … %d more parts; use -o json to see all\n", len(parts)-1-maxRuleParts)
 			return
 		}
 		v := formatValueSummary(p.Value)
@@ -165,7 +170,7 @@ func (a *app) printRuleParts(parts []events.EvaluationPart) {
 // printRecordExplanation prints the cause, decisions and effects of one record.
 func (a *app) printRecordExplanation(why events.WhyView) {
 	at := why.At
-	fmt.Fprintf(a.stdout, "%s %s, record %d of %s\n", oneLine(why.Run.ID), oneLine(why.Run.Title), at.Record, formatTime(at.Time))
+	fmt.Fprintf(a.stdout, "%s %s, record %d at %s\n", oneLine(why.Run.ID), oneLine(why.Run.Title), at.Record, formatTime(at.Time))
 	fmt.Fprintf(a.stdout, "  %s\n", oneLine(at.Cause))
 	if at.Answer != "" {
 		fmt.Fprintf(a.stdout, "  %s\n", colorize(a.stdout, "refused", oneLine(at.Answer)))
@@ -175,15 +180,15 @@ func (a *app) printRecordExplanation(why events.WhyView) {
 			fmt.Fprintf(a.stdout, "\n%s\n", name)
 		}
 	}
-	section("What was decided:", len(at.Decisions) > 0)
+	section("Decisions:", len(at.Decisions) > 0)
 	for _, r := range at.Decisions {
 		a.printRule(r)
 	}
-	section("What happened:", len(at.Happened) > 0)
+	section("Effects:", len(at.Happened) > 0)
 	for _, line := range at.Happened {
 		fmt.Fprintf(a.stdout, "  %s\n", oneLine(line))
 	}
-	section("What it waited for then:", len(why.Waiting) > 0)
+	section("Then waiting for:", len(why.Waiting) > 0)
 	for _, r := range why.Waiting {
 		fmt.Fprintf(a.stdout, "  %s: %s\n", oneLine(r.State), oneLine(r.Summary))
 	}

@@ -47,10 +47,10 @@ type workerOptions struct {
 func (o *workerOptions) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&o.dir, "work-dir", "", "parent `DIR` of the tasks' directories (default: the system's temporary directory)")
-	f.StringVar(&o.name, "name", "", "`NAME` of this process, for people")
-	f.IntVar(&o.slots, "slots", 0, "tasks at the same time (default: the number of processors)")
+	f.StringVar(&o.name, "name", "", "display `NAME` of this worker process")
+	f.IntVar(&o.slots, "slots", 0, "maximum number of concurrent tasks (default: the number of processors)")
 	f.DurationVar(&o.drain, "drain", 5*time.Minute, "how long running tasks may continue after SIGTERM")
-	f.BoolVar(&o.debug, "debug", false, "log details")
+	f.BoolVar(&o.debug, "debug", false, "enable debug logging")
 }
 
 func (a *app) workerCommand() *cobra.Command {
@@ -60,9 +60,9 @@ func (a *app) workerCommand() *cobra.Command {
 		Use:   "worker",
 		Short: "Run tasks: build, image, test, scan, deploy, sample, notify, command",
 		Long: `Receives tasks and runs each in its own directory. A worker can run on any host
-that reaches the server, with its own credential (penstock auth worker add).
-After SIGTERM, running tasks finish; a second SIGTERM stops at once.`,
-		Example: `  penstock worker                                   all kinds, beside a server on this host
+that can reach the server, with its own credential (penstock auth worker add).
+After SIGTERM, running tasks finish; a second SIGTERM stops it immediately.`,
+		Example: `  penstock worker                                   all kinds, for a server on this host
   penstock worker --kinds build,test --credential worker.json
   penstock worker exec --kind migrate -- ./migrate.sh`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -83,7 +83,7 @@ After SIGTERM, running tasks finish; a second SIGTERM stops at once.`,
 		},
 	}
 	o.addFlags(cmd)
-	cmd.Flags().StringVar(&kinds, "kinds", "", "`KINDS` of tasks, separated by commas (default: all shipped ones)")
+	cmd.Flags().StringVar(&kinds, "kinds", "", "`KINDS` of tasks, separated by commas (default: all built-in kinds)")
 	cmd.Flags().StringVar(&o.targets, "targets", "", "`DIR` for the environments of the local deploy target (default: in the data directory in use)")
 	cmd.AddCommand(a.workerExecCommand())
 	return cmd
@@ -95,16 +95,16 @@ func (a *app) workerExecCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "exec --kind NAME -- COMMAND [ARG…]",
 		Short: "Use any program as a worker",
-		Long: `Runs COMMAND for every task of the kind. It gets the task as JSON on stdin,
-writes its log to stderr and its result as JSON to stdout; docs/workers.md
-describes both. Declare the kind with a TaskKind definition. COMMAND is looked
-up from the current directory but runs in a new one, so use absolute paths in
-its arguments.`,
+		Long: `Runs COMMAND for every task of the kind. The command receives the task as JSON
+on stdin and writes its log to stderr and its result as JSON to stdout;
+docs/workers.md describes both formats. Declare the kind with a TaskKind
+definition. COMMAND is resolved from the current directory but runs in a new
+one, so use absolute paths in its arguments.`,
 		Example: `  penstock worker exec --kind migrate -- ./migrate.sh --verbose`,
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, command []string) error {
 			if kind == "" {
-				return usagef("worker exec: name the kind of tasks with --kind")
+				return usagef("worker exec: --kind is required")
 			}
 			program, err := findProgram(command[0])
 			if err != nil {
@@ -115,7 +115,7 @@ its arguments.`,
 		},
 	}
 	o.addFlags(cmd)
-	cmd.Flags().StringVar(&kind, "kind", "", "`KIND` of tasks to do")
+	cmd.Flags().StringVar(&kind, "kind", "", "`KIND` of tasks to run")
 	return cmd
 }
 
@@ -126,7 +126,7 @@ func findProgram(name string) (string, error) {
 	if err != nil {
 		f := usagef("worker exec: %v", err)
 		if _, err := os.Stat(name); err == nil && filepath.Base(name) == name {
-			return "", f.withHint("the one in this folder is ./%s", name)
+			return "", f.withHint("to run the file in this directory, use ./%s", name)
 		}
 		return "", f
 	}
@@ -182,8 +182,8 @@ func builtinHandlers(kinds []string, to *targetDrivers) (map[string]workers.Hand
 	served := map[string]workers.Handler{}
 	for _, k := range kinds {
 		if all[k] == nil {
-			return nil, usagef("worker: there is no shipped kind %q; there are %s", k, strings.Join(slices.Sorted(maps.Keys(all)), ", ")).
-				withHint("for a kind of your own: penstock worker exec --kind %s -- COMMAND", k)
+			return nil, usagef("worker: unknown built-in kind %q; valid kinds are %s", k, strings.Join(slices.Sorted(maps.Keys(all)), ", ")).
+				withHint("for a custom kind: penstock worker exec --kind %s -- COMMAND", k)
 		}
 		served[k] = all[k]
 	}
@@ -214,7 +214,7 @@ func (a *app) runWorker(ctx context.Context, o workerOptions, kinds map[string]w
 		go a.serveApplicationLogs(ctx, conn, to)
 		options.Greeted = func(info events.ServerInfo) {
 			if err := to.setServerInfo(info); err != nil {
-				log.Error("what is deployed here cannot be taken over", "error", err)
+				log.Error("cannot take over existing deployments on this host", "error", err)
 			}
 		}
 	}
@@ -222,7 +222,7 @@ func (a *app) runWorker(ctx context.Context, o workerOptions, kinds map[string]w
 	if err != nil {
 		return err
 	}
-	a.noteOrLog(log, fmt.Sprintf("worker serves %s on %s", strings.Join(slices.Sorted(maps.Keys(kinds)), ", "), cred.URL))
+	a.noteOrLog(log, fmt.Sprintf("worker is serving %s on %s", strings.Join(slices.Sorted(maps.Keys(kinds)), ", "), cred.URL))
 	go exitOnSecondSignal(ctx, a.stderr)
 	return ignoreCanceled(ctx, w.Run(ctx))
 }
@@ -248,7 +248,7 @@ func (a *app) loadWorkerCredential() (*bus.Credential, error) {
 	}
 	cred = bus.FromEnvironment(cred)
 	if cred.Kind != bus.KindWorker {
-		return nil, usagef("worker: %s is the credential of a %s", path, cred.Kind).withHint("penstock auth worker add NAME --out worker.json")
+		return nil, usagef("worker: %s is a credential of kind %s, not worker", path, cred.Kind).withHint("penstock auth worker add NAME --out worker.json")
 	}
 	return cred, nil
 }
@@ -281,7 +281,7 @@ func (a *app) superviseCommand() *cobra.Command {
 				main, args = docker.Main, args[1:]
 			}
 			if code := main(args); code != 0 {
-				return &failure{exitCode: code, message: fmt.Sprintf("supervise ended with %d", code)}
+				return &failure{exitCode: code, message: fmt.Sprintf("supervise exited with code %d", code)}
 			}
 			return nil
 		},
@@ -342,7 +342,7 @@ func (a *app) monitorTargets(ctx context.Context, t *targetDrivers) {
 	go t.git.Guard(ctx)
 	go t.kube.Guard(ctx)
 	if err := t.local.Guard(ctx); err != nil && ctx.Err() == nil {
-		a.noteOrLog(newLogger(a.stderr, false), "the local deploy target is not watched: "+err.Error())
+		a.noteOrLog(newLogger(a.stderr, false), "cannot monitor the local deploy target: "+err.Error())
 	}
 }
 
@@ -365,6 +365,6 @@ func (a *app) serveApplicationLogs(ctx context.Context, conn *bus.Conn, t *targe
 		return p
 	})
 	if err != nil && ctx.Err() == nil {
-		a.printNote("the output of applications on this host is not available: %v", err)
+		a.printNote("cannot serve the output of applications on this host: %v", err)
 	}
 }

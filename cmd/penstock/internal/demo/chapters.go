@@ -20,7 +20,7 @@ import (
 func (s *walkthrough) runFirstCommit(ctx context.Context) {
 	n := s.narrator
 	n.printHeading("1. A commit arrives")
-	n.printStep("this workflow is in force:", "penstock check "+s.workflowsDir())
+	n.printStep("this workflow is active:", "penstock check "+s.workflowsDir())
 	n.printBlock(string(must(embeddedFiles.ReadFile("files/workflows/release.yaml"))))
 	run := s.pushCommit(ctx, s.commits[0])
 	s.awaitApprovalRequest(ctx, run)
@@ -28,10 +28,10 @@ func (s *walkthrough) runFirstCommit(ctx context.Context) {
 	together, _ := s.feed.matching(func(h decodedEvent) bool {
 		return matchRunEvent(run, "", events.TaskQueued)(h) && strings.HasPrefix(h.State, "verify.")
 	})
-	s.verifyClaim(len(together) == 2 && together[0].Record == together[1].Record, "test and scan were published together, in one record")
+	s.verifyClaim(len(together) == 2 && together[0].Record == together[1].Record, "test and scan were queued in parallel, in one record")
 	path := visitedStates(v)
 	s.verifyClaim(slices.Equal(path, []string{"build", "verify", "staging", "approve"}) && slices.Equal(v.Authors, []string{"ana"}),
-		"it went %s, and its author is %s", strings.Join(path, ", "), strings.Join(v.Authors, ", "))
+		"the run went through %s, and its author is %s", strings.Join(path, ", "), strings.Join(v.Authors, ", "))
 }
 
 // visitedStates returns the visitedStates that a run has entered, in order.
@@ -46,7 +46,7 @@ func visitedStates(v events.RunView) []string {
 // approveFirstCommit takes the first commit to production, prompting the user in
 // interactive mode.
 func (s *walkthrough) approveFirstCommit(ctx context.Context) {
-	s.narrator.printHeading("2. Two people approve, and production changes under traffic")
+	s.narrator.printHeading("2. Two people approve, and production is updated under traffic")
 	run := s.runs[0]
 	if s.options.Yes {
 		s.tryAuthorApproval(ctx, run)
@@ -64,9 +64,9 @@ func (s *walkthrough) approveFirstCommit(ctx context.Context) {
 	if err != nil {
 		abortOnError(fmt.Errorf("production at %s: %w", s.productionURL, err))
 	}
-	s.verifyClaim(version == "v1", "production answers with %s", version)
+	s.verifyClaim(version == "v1", "production serves %s", version)
 	s.client = startLoadClient(s.productionURL)
-	s.narrator.printStep("from now on, a client sends requests to production all the time", "curl "+s.productionURL)
+	s.narrator.printStep("from now on, a client continuously sends requests to production", "curl "+s.productionURL)
 }
 
 // promptForDecision lets the user choose what to do and returns the run to approve.
@@ -98,7 +98,7 @@ func (s *walkthrough) promptForDecision(ctx context.Context, run string) string 
 func (s *walkthrough) rejectAndPushAgain(ctx context.Context, run string) string {
 	abortOnError(s.submitDecision(ctx, "marta", run, events.Reject, "not today"))
 	s.awaitFinalState(ctx, run, "rejected")
-	s.narrator.printStep("a rejected run has ended; to continue, the same commit is pushed again", "penstock why "+run)
+	s.narrator.printStep("rejection ends the run; to continue, the same commit is pushed again", "penstock why "+run)
 	newRun := s.pushCommit(ctx, s.commits[0])
 	s.awaitApprovalRequest(ctx, newRun)
 	return newRun
@@ -110,9 +110,9 @@ func (s *walkthrough) tryAuthorApproval(ctx context.Context, run string) {
 	err := s.submitDecision(ctx, "ana", run, events.Approve, "trust me")
 	refused, ok := errors.AsType[*bus.Refusal](err)
 	if !ok || refused.Code != events.CodeDenied {
-		abortOnError(fmt.Errorf("the engine does not refuse ana's approval: %v", err))
+		abortOnError(fmt.Errorf("the engine did not deny ana's approval: %v", err))
 	}
-	s.verifyClaim(strings.Contains(refused.Reason, "wrote this change"), "the engine refuses her approval: %s", refused.Reason)
+	s.verifyClaim(strings.Contains(refused.Reason, "wrote this change"), "the engine denies her approval: %s", refused.Reason)
 	s.feed.await(ctx, "the record of ana's attempt", matchRunEvent(run, "", events.ApprovalRefused))
 }
 
@@ -121,7 +121,7 @@ func (s *walkthrough) showWhy(ctx context.Context, run string) {
 	s.narrator.printStep("what is missing?", "penstock why "+run)
 	text := s.procs.runCLI(ctx, "why", run, "--credential", s.credentialFile("marta"))
 	s.narrator.printBlock(text)
-	s.verifyClaim(strings.Contains(text, "does not hold:") && strings.Contains(text, "ana wrote this change"), "penstock why shows what is missing and who cannot approve")
+	s.verifyClaim(strings.Contains(text, "fails:") && strings.Contains(text, "ana wrote this change"), "penstock why shows what is missing and who cannot approve")
 }
 
 // deploySecondVersion deploys the second commit to production alongside the first.
@@ -129,13 +129,13 @@ func (s *walkthrough) deploySecondVersion(ctx context.Context) {
 	run := s.pushAndApprove(ctx, s.commits[1])
 	pids := s.watchProcesses(ctx, run)
 	s.awaitFinalState(ctx, run, "released")
-	s.verifyClaim(len(pids()) > 1, "the new version ran next to the old one: %v", pids())
+	s.verifyClaim(len(pids()) > 1, "the new version ran alongside the old one: %v", pids())
 	s.awaitVersion(ctx, s.commits[1].version)
 	after := s.client.snapshot()
 	if after.versions["v1"] == 0 {
-		abortOnError(fmt.Errorf("the client was never answered by v1: %v", after.versions))
+		abortOnError(fmt.Errorf("the client received no response from v1: %v", after.versions))
 	}
-	s.verifyNoFailedRequests(after, "the client got answers from v1, then from v2: %d requests, %d failed", after.sent, after.failed)
+	s.verifyNoFailedRequests(after, "the client received responses from v1, then from v2: %d requests, %d failed", after.sent, after.failed)
 }
 
 // watchProcesses polls production's processes while the run deploys. The returned
@@ -186,7 +186,7 @@ func (s *walkthrough) awaitVersion(ctx context.Context, version string) {
 			return
 		}
 		if time.Now().After(deadline) {
-			abortOnError(fmt.Errorf("the client was never answered by %s: %v %s", version, seen.versions, seen.lastError))
+			abortOnError(fmt.Errorf("the client received no response from %s: %v %s", version, seen.versions, seen.lastError))
 		}
 		select {
 		case <-ctx.Done():
@@ -218,25 +218,25 @@ func (s *walkthrough) rollBackUnhealthyCommit(ctx context.Context) {
 	s.awaitVersion(ctx, "v2")
 	seen := s.client.snapshot()
 	if seen.versions["v4"] > 0 {
-		abortOnError(fmt.Errorf("the client was answered by v4, which was never healthy: %v", seen.versions))
+		abortOnError(fmt.Errorf("the client received a response from v4, which was never healthy: %v", seen.versions))
 	}
-	s.verifyNoFailedRequests(seen, "the client did not notice: %d requests, %d failed, none answered by v4", seen.sent, seen.failed)
+	s.verifyNoFailedRequests(seen, "the client was not affected: %d requests, %d failed, none served by v4", seen.sent, seen.failed)
 }
 
 // rollBackSlowCanary releases a commit that responds too slowly and checks that
 // canary analysis rolls it back.
 func (s *walkthrough) rollBackSlowCanary(ctx context.Context) {
 	run := s.pushAndApprove(ctx, s.commits[4])
-	s.narrator.printStep("it works, but each answer takes a second; half of the users meet it", "penstock watch "+run)
+	s.narrator.printStep("it works, but each response takes a second; the canary gets half of the traffic", "penstock watch "+run)
 	s.awaitFinalState(ctx, run, "rolledBack")
 	undone, _ := s.feed.matching(matchRunEvent(run, "undo.production", events.TaskFinished))
 	if len(undone) != 1 {
-		abortOnError(fmt.Errorf("the canary was taken back %d times", len(undone)))
+		abortOnError(fmt.Errorf("the canary was rolled back %d times", len(undone)))
 	}
 	canaryRequests := asFloat(undone[0].Outputs["requests"])
 	seen := s.client.snapshot()
-	s.verifyClaim(canaryRequests > 0 && seen.versions["v5"] > 0, "the router's figures took it back after %.0f requests", canaryRequests)
-	s.verifyNoFailedRequests(seen, "the client got slow answers for a moment, and none that failed: %d requests, %d failed", seen.sent, seen.failed)
+	s.verifyClaim(canaryRequests > 0 && seen.versions["v5"] > 0, "the router's metrics triggered a rollback after %.0f requests", canaryRequests)
+	s.verifyNoFailedRequests(seen, "the client briefly saw slow responses, but no errors: %d requests, %d failed", seen.sent, seen.failed)
 }
 
 // killEngineDuringRun kills the engine twice during one run: while tasks are
@@ -253,7 +253,7 @@ func (s *walkthrough) killEngineDuringRun(ctx context.Context) {
 	s.awaitFinalState(ctx, run, "released")
 	s.awaitVersion(ctx, s.commits[5].version)
 	seen := s.client.snapshot()
-	s.verifyNoFailedRequests(seen, "the run continued where it was, marta's approval counted, and production never stopped: %d requests, %d failed", seen.sent, seen.failed)
+	s.verifyNoFailedRequests(seen, "the run resumed where it left off, marta's approval was kept, and production stayed up: %d requests, %d failed", seen.sent, seen.failed)
 	s.totals.lastRun = run
 	s.checkNoRepeatedWork(ctx)
 }
@@ -264,14 +264,14 @@ func (s *walkthrough) killAndRestartServer(ctx context.Context, run, when string
 	before := s.fetchRecords(ctx, run)
 	sentBefore := s.client.snapshot().sent
 	began := time.Now()
-	s.narrator.printStep(fmt.Sprintf("kill -9 %d: the engine and its NATS server are gone, %s", s.procs.server.Process.Pid, when), "")
+	s.narrator.printStep(fmt.Sprintf("kill -9 %d: the engine and its NATS server are killed %s", s.procs.server.Process.Pid, when), "")
 	s.procs.server.kill()
 	s.totals.kills++
 	abortOnError(s.procs.startServer(ctx))
-	s.narrator.printStep(fmt.Sprintf("started again as process %d, ready after %.1fs", s.procs.server.Process.Pid, time.Since(began).Seconds()), "penstock status")
+	s.narrator.printStep(fmt.Sprintf("restarted as process %d, ready after %.1fs", s.procs.server.Process.Pid, time.Since(began).Seconds()), "penstock status")
 	after := s.fetchRecords(ctx, run)
 	intact := len(after) >= len(before) && slices.EqualFunc(before, after[:len(before)], func(a, b events.StoredRecord) bool { return a.Hash == b.Hash })
-	s.verifyClaim(intact, "all %d records of the run are unchanged; meanwhile production answered %d requests", len(before), s.client.snapshot().sent-sentBefore)
+	s.verifyClaim(intact, "all %d records of the run are unchanged; production served %d requests in the meantime", len(before), s.client.snapshot().sent-sentBefore)
 }
 
 func (s *walkthrough) fetchRecords(ctx context.Context, run string) (all []events.StoredRecord) {

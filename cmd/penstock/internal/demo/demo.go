@@ -44,7 +44,7 @@ type Options struct {
 }
 
 // ErrQuit indicates that the user quit the demo.
-var ErrQuit = errors.New("the reader had enough")
+var ErrQuit = errors.New("demo stopped by the user")
 
 // Run runs the demo. Its error names the failed check or missing prerequisite. It
 // returns nil if the user quits.
@@ -54,7 +54,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	}
 	dir, err := os.MkdirTemp("", "penstock-demo-")
 	if err != nil {
-		return fmt.Errorf("a directory for the demonstration: %w", err)
+		return fmt.Errorf("create demo directory: %w", err)
 	}
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real
@@ -64,7 +64,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	n := newNarrator(o)
 	defer n.close()
 	if !o.Terminal && !o.Yes {
-		n.printStep("this is no terminal: all approvals are given automatically, as with --yes", "")
+		n.printStep("not a terminal: approvals are automatic, as with --yes", "")
 		o.Yes = true
 	}
 	ctx, abort := context.WithCancelCause(signalCtx)
@@ -81,11 +81,11 @@ func Run(ctx context.Context, o Options) (err error) {
 // checkPrerequisites returns an error if the platform or a required tool is missing.
 func checkPrerequisites(ctx context.Context) error {
 	if runtime.GOOS == "windows" {
-		return errors.New("the demonstration deploys to processes on this machine, which needs Linux, macOS or another Unix")
+		return errors.New("the demo deploys to local processes, which requires Linux, macOS or another Unix")
 	}
 	for _, tool := range []struct{ name, reason, fix string }{
-		{"git", "the demonstration builds from a real repository", "install it from your package manager, or from https://git-scm.com"},
-		{"go", "the demonstration compiles and tests a real service", "install the Go toolchain from https://go.dev/dl, or put its bin directory into PATH"},
+		{"git", "the demo builds from a real repository", "install it from your package manager, or from https://git-scm.com"},
+		{"go", "the demo compiles and tests a real service", "install the Go toolchain from https://go.dev/dl, or add its bin directory to PATH"},
 	} {
 		if _, err := exec.LookPath(tool.name); err != nil {
 			return fmt.Errorf("%s was not found in PATH: %s; %s", tool.name, tool.reason, tool.fix)
@@ -94,7 +94,7 @@ func checkPrerequisites(ctx context.Context) error {
 	// A broken go command, such as a version manager's shim with no toolchain, would
 	// otherwise show up only as a failed build.
 	if out, err := exec.CommandContext(ctx, "go", "version").CombinedOutput(); err != nil {
-		return fmt.Errorf("go does not run: %w: %s", err, strings.TrimSpace(string(out)))
+		return fmt.Errorf("cannot run go: %w: %s", err, strings.TrimSpace(string(out)))
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ func describeEvent(h decodedEvent) (what, command string, ok bool) {
 			what = "the gate failed: " + strings.Join(h.Reasons, "; ")
 		}
 	case events.ApprovalRequested:
-		what, command = "waits for approval: "+strings.Join(h.Missing, "; "), "penstock why "+h.Run
+		what, command = "waiting for approval: "+strings.Join(h.Missing, "; "), "penstock why "+h.Run
 	case events.ApprovalDecided:
 		what, command = h.By+" decided: "+h.Decision, "penstock audit show "+h.Run
 		if len(h.Missing) > 0 {
@@ -54,9 +54,9 @@ func describeFinishedTask(h decodedEvent) (what, command string) {
 	case "scan":
 		what = fmt.Sprintf("scan: %v critical, %v high", out["critical"], out["high"])
 	case "deploy":
-		what, command = fmt.Sprintf("%s runs at %v, healthy", shortDigest(out["artifact"]), out["url"]), "penstock logs "+h.Run+" "+h.State
+		what, command = fmt.Sprintf("%s is running at %v, healthy", shortDigest(out["artifact"]), out["url"]), "penstock logs "+h.Run+" "+h.State
 	case "sample":
-		what = fmt.Sprintf("95 %% of the answers come within %.3f s", asFloat(out["value"]))
+		what = fmt.Sprintf("p95 response time is %.3fs", asFloat(out["value"]))
 	case "notify":
 		return "", ""
 	}

@@ -35,7 +35,7 @@ func (l *ledger) addRun(stored []events.StoredRecord) {
 		if r.V < int64(i+1) {
 			l.repeated++
 		} else if r.V > int64(i+1) || r.Prev != prev {
-			abortOnError(fmt.Errorf("run %s: record %d stands at place %d, or does not follow the one before", r.ID, r.V, i+1))
+			abortOnError(fmt.Errorf("run %s: record %d at position %d is out of order or does not chain to the previous record", r.ID, r.V, i+1))
 		}
 		prev = st.Hash
 		l.records++

@@ -67,7 +67,7 @@ func (n *narrator) refreshStatusLoop() {
 			fmt.Fprintf(n.out, "\r\x1b[K%s  %s … %.1fs", n.formatElapsed(), n.activity, waited.Seconds())
 			n.statusShown = true
 		case waited >= slowActivityInterval:
-			fmt.Fprintf(n.out, "%s  %s goes on\n", n.formatElapsed(), n.activity)
+			fmt.Fprintf(n.out, "%s  %s: still running\n", n.formatElapsed(), n.activity)
 			n.since = time.Now()
 		}
 		n.mu.Unlock()
@@ -157,10 +157,10 @@ func stripControlChars(s string) string {
 
 // decisionMenu is the menu shown at the first approval.
 const decisionMenu = `
-        What now?
+        What do you want to do?
           m  approve as marta, a release manager
           a  approve as ana, who wrote the change
-          w  ask why it waits
+          w  see why the run is waiting
           r  reject it as marta
           q  quit
 `

@@ -82,7 +82,7 @@ func (s *processManager) tryStartServer(ctx context.Context) error {
 	s.server.exitExpected.Store(true) // an exit before the server is ready is reported below
 	if err := json.NewDecoder(out).Decode(&info); err != nil {
 		s.server.kill()
-		return fmt.Errorf("the server did not start (%w); it said: %s", err, s.server.logTail())
+		return fmt.Errorf("the server did not start (%w); its log ends with: %s", err, s.server.logTail())
 	}
 	s.server.exitExpected.Store(false)
 	s.natsAddr, s.httpAddr = hostOf(info.NATS), hostOf(info.HTTP)
@@ -129,7 +129,7 @@ func (s *processManager) startProcess(name string, out *os.File, args ...string)
 		err = p.Wait()
 		close(p.done)
 		if !p.exitExpected.Load() {
-			s.onUnexpectedExit(fmt.Errorf("the %s ended by itself (%v); it said: %s", name, err, p.logTail()))
+			s.onUnexpectedExit(fmt.Errorf("the %s exited unexpectedly (%v); its log ends with: %s", name, err, p.logTail()))
 		}
 	}()
 	if err := <-started; err != nil {

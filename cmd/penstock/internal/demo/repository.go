@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// embeddedFiles are the definitions, and the service: embeddedFiles/shop/N is what commit N
-// changes. Their names end in .txt so that the go command does not take them
-// for packages of this module.
+// embeddedFiles holds the demo's definitions and the source of its service.
+// files/shop/N has the files that commit N changes. Their names end in .txt so
+// that the go command does not treat them as packages of this module.
 //
 //go:embed files
 var embeddedFiles embed.FS
@@ -27,13 +27,13 @@ type commit struct {
 
 // commitSubjects are the commitSubjects of the demo's commits, oldest first.
 var commitSubjects = []string{
-	"sell things",
-	"ten cents less",
-	"a discount from ten things on",
-	"fix the discount, prices in the currency of the place",
-	"EUR where no currency is configured, ask the warehouse for prices",
-	"remember the prices of the warehouse",
-	"a shorter price tag",
+	"add the shop",
+	"lower the price by ten cents",
+	"add a discount for ten or more items",
+	"fix the discount and use the local currency",
+	"default to EUR and fetch prices from the warehouse",
+	"cache warehouse prices",
+	"shorten the price tag",
 }
 
 // copyFiles copies an embedded directory to disk, removing the .txt suffixes.

@@ -24,7 +24,7 @@ func (s *walkthrough) rollBackBadVersion(ctx context.Context) {
 	s.verifyClaim(page == bad.version+": one thing costs 240 EUR", "every check passed, but production shows cents as euros: %q", page)
 	staging := s.fetchHistory(ctx, "staging")
 
-	n.printStep("marta rolls production back, and first sees what that does", "penstock rollback production")
+	n.printStep("marta previews a rollback of production, then starts it", "penstock rollback production")
 	n.printBlock(s.procs.runCLI(ctx, "rollback", "production", "--dry-run", "--credential", s.credentialFile("marta")))
 	run := mustRequest[events.Redeployment](ctx, marta, events.VerbEnvRollback, events.RollbackEnvironment{ID: uuid.NewString(), Environment: "production", Reason: "prices are wrong"}).Run.ID
 	s.runs = append(s.runs, run)

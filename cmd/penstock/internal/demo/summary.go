@@ -31,12 +31,12 @@ func (s *walkthrough) verifyAllRuns(ctx context.Context) {
 	for _, run := range s.runs {
 		v := mustRequest[events.Verification](ctx, s.userConns["marta"], events.VerbVerify, events.GetRun{Run: run})
 		if !v.OK {
-			abortOnError(fmt.Errorf("the record of run %s is not whole: %s", run, strings.Join(v.Problems, "; ")))
+			abortOnError(fmt.Errorf("run %s failed verification: %s", run, strings.Join(v.Problems, "; ")))
 		}
 		rules += v.Decisions
 	}
 	s.narrator.printStep("every run is verified from its records", "penstock audit verify "+s.totals.lastRun)
-	s.verifyClaim(rules > 0, "%d runs verified: all hashes match, and %d rules gave the same result again", len(s.runs), rules)
+	s.verifyClaim(rules > 0, "%d runs verified: all hashes match, and %d rules replay to the same result", len(s.runs), rules)
 }
 
 // showAuditTrail prints the cause of each record of the last run, and the results of
@@ -50,7 +50,7 @@ func (s *walkthrough) showAuditTrail(ctx context.Context) {
 		fmt.Fprintf(&b, "%3d  %s  %.12s  %s\n", r.V, time.UnixMilli(r.T).UTC().Format(time.TimeOnly), st.Hash, describeRecordCause(r))
 		for _, d := range r.Decisions {
 			if strings.Contains(d.Rule, "gate") {
-				fmt.Fprintf(&b, "%33s%s: %s gave %v\n", "", d.Rule, d.Source, d.Value)
+				fmt.Fprintf(&b, "%33s%s: %s returned %v\n", "", d.Rule, d.Source, d.Value)
 			}
 		}
 	}
@@ -90,7 +90,7 @@ func (s *walkthrough) showNotifications(ctx context.Context) {
 
 func (s *walkthrough) showTotals() {
 	row := func(name string, value any) string { return fmt.Sprintf("%-22s %8v\n", name, value) }
-	s.narrator.printHeading("In numbers")
+	s.narrator.printHeading("Summary")
 	s.narrator.printBlock(row("seconds", fmt.Sprintf("%.1f", time.Since(s.start).Seconds())) +
 		row("runs", len(s.runs)) +
 		row("requests", s.totals.requests) +
@@ -107,9 +107,9 @@ func (s *walkthrough) showNextSteps(ctx context.Context) {
 	n.printBlock(fmt.Sprintf("in your own repository:\n    %s init && %s server --workflows penstock", o.Command, o.Command))
 	switch {
 	case !o.Yes:
-		n.printBlock("everything is still running; in a browser, as marta (this address works once, within a minute):\n    " + signInLink(ctx, s.userConns["marta"], s.lastRunPath()) +
+		n.printBlock("everything is still running; in a browser, as marta (single-use link, expires in one minute):\n    " + signInLink(ctx, s.userConns["marta"], s.lastRunPath()) +
 			fmt.Sprintf("\nor in another terminal:\n    PENSTOCK_CREDENTIAL=%s %s audit show %s", s.credentialFile("marta"), o.Command, s.totals.lastRun))
-		n.printRaw("\n        Enter ends it. ")
+		n.printRaw("\n        Press Enter to exit. ")
 		s.readLine(ctx)
 	case !o.Keep:
 		n.printBlock(fmt.Sprintf("to see these runs in the web console:\n    %s demo --keep", o.Command))
@@ -135,11 +135,11 @@ func (s *walkthrough) leaveServerRunning() {
 	defer conn.Close()
 	as := "PENSTOCK_CREDENTIAL=" + s.credentialFile("marta") + " " + s.options.Command
 	s.narrator.printBlock(fmt.Sprintf(`
-the server goes on; to see the run in a browser, as marta (this address works once, within a minute):
+the server is still running; to see the run in a browser, as marta (single-use link, expires in one minute):
     %s
-for another address:
+for a new link:
     %s ui --print
-to end the server, whose data is in %s:
+to stop the server, whose data is in %s:
     kill %d`, signInLink(ctx, conn, s.lastRunPath()), as, s.dir, s.procs.server.Process.Pid))
 }
 

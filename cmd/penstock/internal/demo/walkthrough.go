@@ -95,7 +95,7 @@ func (s *walkthrough) runChapters(ctx context.Context) error {
 func (s *walkthrough) verifyClaim(ok bool, format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	if !ok {
-		abortOnError(fmt.Errorf("this does not hold: %s", text))
+		abortOnError(fmt.Errorf("check failed: %s", text))
 	}
 	s.narrator.printPassedCheck(text)
 }
@@ -104,7 +104,7 @@ func (s *walkthrough) verifyClaim(ok bool, format string, args ...any) {
 // requests and none failed.
 func (s *walkthrough) verifyNoFailedRequests(c requestCounts, format string, args ...any) {
 	if c.failed > 0 || c.sent == 0 {
-		abortOnError(fmt.Errorf("of %d requests to production %d failed: %s", c.sent, c.failed, c.lastError))
+		abortOnError(fmt.Errorf("%d of %d requests to production failed: %s", c.failed, c.sent, c.lastError))
 	}
 	s.verifyClaim(true, format, args...)
 }
@@ -112,7 +112,7 @@ func (s *walkthrough) verifyNoFailedRequests(c requestCounts, format string, arg
 // setUp creates the repository and starts the server and worker.
 func (s *walkthrough) setUp(ctx context.Context) {
 	n := s.narrator
-	n.printHeading("A service, a server and workers of its own")
+	n.printHeading("Setup: a service, a server and workers")
 	n.printStep("all files are in "+s.dir, "")
 	for _, dir := range []string{s.logDir(), s.dataDir(), s.targetsDir(), s.workDir()} {
 		abortOnError(os.MkdirAll(dir, 0o700))
@@ -123,8 +123,8 @@ func (s *walkthrough) setUp(ctx context.Context) {
 	abortOnError(s.procs.startServer(ctx))
 	n.printStep(fmt.Sprintf("ana has written %d commits of a small HTTP service", len(s.commits)), "git -C "+s.repositoryDir()+" log")
 	s.connectParticipants(ctx)
-	n.printStep(fmt.Sprintf("the server (process %d) and the workers (process %d) run", s.procs.server.Process.Pid, s.procs.worker.Process.Pid), "penstock status")
-	n.printStep("to watch in a browser, as marta (this address works once, within a minute):", "")
+	n.printStep(fmt.Sprintf("the server (process %d) and the workers (process %d) are running", s.procs.server.Process.Pid, s.procs.worker.Process.Pid), "penstock status")
+	n.printStep("to watch in a browser, as marta (single-use link, expires in one minute):", "")
 	n.printBlock(signInLink(ctx, s.userConns["marta"], "/"))
 	if s.options.Terminal {
 		n.printStep("to explore, in another terminal:", "")
@@ -149,7 +149,7 @@ func (s *walkthrough) connectParticipants(ctx context.Context) {
 	s.feed = newEventFeed(s.narrateEvent)
 	s.feedDone.Go(func() {
 		if err := s.feed.follow(ctx, s.userConns["bot"]); err != nil && ctx.Err() == nil {
-			s.procs.onUnexpectedExit(fmt.Errorf("the bot heard nothing more: %w", err))
+			s.procs.onUnexpectedExit(fmt.Errorf("the bot's event stream ended: %w", err))
 		}
 	})
 }
@@ -211,7 +211,7 @@ func (s *walkthrough) pushCommit(ctx context.Context, c commit) string {
 func (s *walkthrough) publishCommit(ctx context.Context, c commit) string {
 	e := newMergeEvent(c, s.repositoryDir())
 	abortOnError(s.userConns["git"].Publish(ctx, e))
-	s.narrator.setActivity("the event")
+	s.narrator.setActivity("event processing")
 	h := s.feed.await(ctx, "a run for commit "+c.sha, func(h decodedEvent) bool {
 		return h.Cause != nil && h.Cause.ID == e.ID && slices.Contains([]string{events.EventMatched, events.EventIgnored, events.EventRefused}, h.event.Type)
 	})
@@ -232,7 +232,7 @@ func (s *walkthrough) fetchRun(ctx context.Context, run string) events.RunView {
 func (s *walkthrough) awaitApprovalRequest(ctx context.Context, run string) {
 	h := s.feed.await(ctx, "the approval of run "+run, matchRunEvent(run, "", events.ApprovalRequested, events.RunFinished))
 	if h.event.Type == events.RunFinished {
-		abortOnError(fmt.Errorf("run %s ended in %s before anybody could approve it: %s", run, h.State, h.Outcome))
+		abortOnError(fmt.Errorf("run %s ended in %s before requesting approval: %s", run, h.State, h.Outcome))
 	}
 }
 
@@ -251,7 +251,7 @@ func (s *walkthrough) submitDecision(ctx context.Context, name, run, decision, c
 	why := mustRequest[events.WhyView](ctx, s.userConns[name], events.VerbWhy, events.GetRun{Run: run})
 	i := slices.IndexFunc(why.Waiting, func(w events.WaitReason) bool { return w.What == "approval" })
 	if i < 0 {
-		return fmt.Errorf("run %s waits for no approval: %s", run, why.Short)
+		return fmt.Errorf("run %s is not waiting for approval: %s", run, why.Short)
 	}
 	return catchFailure(func() {
 		mustRequest[any](ctx, s.userConns[name], events.VerbDecide, events.Decide{ID: uuid.NewString(), Run: run, State: why.Waiting[i].State, Decision: decision,
@@ -263,9 +263,9 @@ func (s *walkthrough) submitDecision(ctx context.Context, name, run, decision, c
 func (s *walkthrough) approveAs(ctx context.Context, run string, names ...string) {
 	for _, name := range names {
 		if err := s.submitDecision(ctx, name, run, events.Approve, "looks good"); err != nil {
-			abortOnError(fmt.Errorf("approval of %s: %w", name, err))
+			abortOnError(fmt.Errorf("approve as %s: %w", name, err))
 		}
-		s.feed.await(ctx, "the approval of "+name, func(h decodedEvent) bool { return matchRunEvent(run, "", events.ApprovalDecided)(h) && h.By == name })
+		s.feed.await(ctx, "the approval by "+name, func(h decodedEvent) bool { return matchRunEvent(run, "", events.ApprovalDecided)(h) && h.By == name })
 	}
 }
 

@@ -7,7 +7,7 @@ import _ "embed"
 
 //go:generate go run ./generate
 
-// JSON is the schema, in the vocabulary of draft 7, which editors know best.
+// JSON is the schema. It uses draft 7, which has the best editor support.
 //
 //go:embed penstock.schema.json
 var JSON []byte

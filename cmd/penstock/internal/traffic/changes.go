@@ -41,7 +41,7 @@ func (e *environment) deploy(ctx context.Context, r deploy.Request) (url string,
 	r.Fence, r.Target = events.Fence{Grant: e.grant, Version: 1}, e.Settings
 	result := e.Driver.Deploy(ctx, r, e.Artifacts, discardReporter{})
 	if result.Outcome != events.Succeeded {
-		return "", fmt.Errorf("deploying by %s: %s: %s", r.Strategy, result.Outcome, result.Error.Message)
+		return "", fmt.Errorf("%s deployment: %s: %s", r.Strategy, result.Outcome, result.Error.Message)
 	}
 	url, _ = result.Outputs["url"].(string)
 	return url, nil

@@ -122,10 +122,10 @@ func (u *loadGenerator) echoOverWebSocket() error {
 		back := ""
 		err := errors.Join(websocket.Message.Send(c, fmt.Sprint(i)), websocket.Message.Receive(c, &back))
 		if err == nil && back != fmt.Sprint(i) {
-			err = fmt.Errorf("the answer was %q", back)
+			err = fmt.Errorf("unexpected reply %q", back)
 		}
 		if err != nil {
-			return fmt.Errorf("message %d of a socket: %w", i, err)
+			return fmt.Errorf("WebSocket message %d: %w", i, err)
 		}
 		time.Sleep(streamDuration / streamMessages)
 	}

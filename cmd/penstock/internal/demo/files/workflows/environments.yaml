@@ -10,11 +10,11 @@ kind: Environment
 metadata: {name: production}
 spec:
   target: {local: {health: /healthz, bake: 500ms, healthTimeout: 3s, drain: 2s}}
-  config: {} # no currency: the story needs somebody who forgot something
+  config: {} # the currency is deliberately missing, to break a later commit
 ---
 apiVersion: penstock/v1
 kind: Channel
-metadata: {name: releases} # without a url only those hear it who follow the bus
+metadata: {name: releases} # without a url, only event subscribers are notified
 spec:
   templates:
     approval: '${{ run.title }}: ${{ why.short }}'

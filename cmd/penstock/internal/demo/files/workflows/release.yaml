@@ -3,7 +3,7 @@ kind: Workflow
 metadata: {name: release, description: from a commit to production}
 spec:
   title: 'shop: ${{ inputs.change }}'
-  inputs:                                     # typed: a wrong one is refused
+  inputs:                                     # typed: invalid inputs are rejected
     repository: {type: string}
     commit: {type: string, pattern: '^[0-9a-f]{40}$'}
     change: {type: string, default: a change}
@@ -26,7 +26,7 @@ spec:
       timeout: 5m
       next: verify
       onFail: stopped
-    verify:                                   # both at the same time
+    verify:                                   # both run in parallel
       parallel:
         test:
           task: test
@@ -39,7 +39,7 @@ spec:
           task: scan
           with: {artifact: '${{ build.digest }}'}
           timeout: 5m
-      gate:                                   # CEL over what they reported
+      gate:                                   # CEL rules over their results
         - {name: tests, require: test.passed > 0 && test.failed == 0, message: '${{ test.failed }} tests failed'}
         - {name: vulnerabilities, require: scan.critical == 0, message: '${{ scan.critical }} critical findings'}
       next: staging
@@ -49,7 +49,7 @@ spec:
       timeout: 1m
       next: approve
       onFail: stopped
-    approve:                                  # two release managers, and not who wrote it
+    approve:                                  # two release managers, excluding the author
       approval:
         environments: [production]
         quorum: [{role: release-manager, count: 2}]
@@ -60,21 +60,21 @@ spec:
       onReject: rejected
       onExpire: stopped
       onFail: stopped
-    production:                               # beside the old one; what users meet decides
+    production:                               # a canary, judged on real traffic
       deploy:
         environment: production
         strategy: canary
         artifact: '${{ build.digest }}'
         steps: [{weight: 50}, {analyze: 3s}, {weight: 100}]
-        analysis:                             # within how many seconds 95 % are answered
+        analysis:                             # p95 response time, in seconds
           - {name: time, query: {router: p95}, every: 1s, pass: value < 0.5, inconclusive: 2}
       timeout: 1m
       next: released
-      onFail: rolledBack                      # the strategy has undone it by then
+      onFail: rolledBack                      # the canary is already rolled back by then
     released: {final: succeeded}
     rolledBack: {final: failed}
     rejected: {final: rejected}
     stopped: {final: failed}
-  notify:                                     # bots and channels hear of it
+  notify:                                     # notify bots and channels
     - {when: state == "approve", channel: releases, template: approval}
     - {when: run.done, channel: releases, template: ended}
