@@ -12,31 +12,31 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Cluster is what a NATS server or cluster of one's own needs for Penstock.
+// Cluster is the configuration that a self-hosted NATS server or cluster needs for
+// Penstock.
 type Cluster struct {
-	Config    string          `json:"config"`   // of nats-server
-	Accounts  []Account       `json:"accounts"` // what the configuration has of them, for a server in operator mode
+	Config    string          `json:"config"`   // nats-server configuration file
+	Accounts  []Account       `json:"accounts"` // the accounts in Config, for a server in operator mode
 	Streams   []ClusterStream `json:"streams"`
-	Consumers []ClusterStream `json:"consumers"` // of the stream of tasks
+	Consumers []ClusterStream `json:"consumers"` // consumers of the task stream
 }
 
-// Account is an account of that server: what it shares with others, and its
-// users.
+// Account is a NATS account with its exports, imports and users.
 type Account = broker.Account
 
-// ClusterStream is a stream, bucket or consumer, in the form that JetStream's
-// API and the nats client take.
+// ClusterStream is a stream, bucket or consumer in the format that the JetStream API
+// and the nats CLI accept.
 type ClusterStream struct {
 	Account string          `json:"account"`
 	Name    string          `json:"name"`
 	Config  json.RawMessage `json:"config"`
 }
 
-// ClusterFor says what a server of one's own needs: users for the members, who
-// are written KIND:NAME, or worker:NAME:POOL; a block for a cluster when there
-// are routes; and streams with so many replicas.
+// ClusterFor returns the configuration for a self-hosted NATS server: a user for
+// each member (written KIND:NAME or worker:NAME:POOL), a cluster block if there are
+// routes, and streams with the given number of replicas.
 func ClusterFor(members, routes []string, replicas int) (*Cluster, error) {
-	conf, err := clusterOf(members, routes)
+	conf, err := parseCluster(members, routes)
 	if err != nil {
 		return nil, err
 	}
@@ -52,14 +52,14 @@ func ClusterFor(members, routes []string, replicas int) (*Cluster, error) {
 		return nil, err
 	}
 	for _, s := range broker.Streams(replicas) {
-		if err := add(&out.Streams, s.Account, s.Config.Name, s.Config); err != nil {
+		if err := appendStream(&out.Streams, s.Account, s.Config.Name, s.Config); err != nil {
 			return nil, err
 		}
 	}
 	slices.Sort(pools)
 	for _, pool := range slices.Compact(pools) {
 		for _, c := range broker.Consumers(pool, slices.Sorted(maps.Keys(workflows.ShippedKinds()))...) {
-			if err := add(&out.Consumers, events.AccountWork, c.Durable, c); err != nil {
+			if err := appendStream(&out.Consumers, events.AccountWork, c.Durable, c); err != nil {
 				return nil, err
 			}
 		}
@@ -67,7 +67,7 @@ func ClusterFor(members, routes []string, replicas int) (*Cluster, error) {
 	return out, nil
 }
 
-func clusterOf(members, routes []string) (broker.Cluster, error) {
+func parseCluster(members, routes []string) (broker.Cluster, error) {
 	c := broker.Cluster{Routes: routes}
 	for _, text := range members {
 		m, err := broker.ParseMember(text)
@@ -79,26 +79,26 @@ func clusterOf(members, routes []string) (broker.Cluster, error) {
 	return c, nil
 }
 
-// WriteCluster writes what a server of one's own needs into a folder, with
-// passwords and a credential for each new member, who are written as in
-// ClusterFor. Those that the folder has already stay. url is where the server
-// will be. It gives the paths of what it has written.
+// WriteCluster writes the configuration for a self-hosted NATS server to dir, with
+// passwords and a credential for each new member. Members are written as in
+// ClusterFor; those already in dir are kept. url is the future address of the
+// server. It returns the paths of the files that it wrote.
 func WriteCluster(dir, url string, members, routes []string) ([]string, error) {
-	c, err := clusterOf(members, routes)
+	c, err := parseCluster(members, routes)
 	if err != nil {
 		return nil, err
 	}
 	return broker.WriteCluster(dir, url, c)
 }
 
-func add(list *[]ClusterStream, account, name string, config any) error {
+func appendStream(list *[]ClusterStream, account, name string, config any) error {
 	p, err := json.Marshal(config)
 	*list = append(*list, ClusterStream{Account: account, Name: name, Config: p})
 	return err
 }
 
-// StreamState is how a stream or bucket of a server compares with what it has
-// to be.
+// StreamState is the result of comparing a stream or bucket on a server with its
+// required configuration.
 type StreamState struct {
 	Account string   `json:"account"`
 	Name    string   `json:"name"`
@@ -106,9 +106,9 @@ type StreamState struct {
 	Differs []string `json:"differs,omitempty"`
 }
 
-// Bootstrap compares the streams and buckets of an external server with what
-// they have to be and, when apply says so, makes those that are missing. It
-// never changes one that is there.
+// Bootstrap compares the streams and buckets of an external server with their
+// required configuration and, if apply is set, creates the missing ones. It never
+// changes an existing one.
 func Bootstrap(ctx context.Context, o Options, apply bool) ([]StreamState, error) {
 	b, err := openBroker(ctx, o)
 	if err != nil {
@@ -145,7 +145,7 @@ func Bootstrap(ctx context.Context, o Options, apply bool) ([]StreamState, error
 	return list, nil
 }
 
-// openBroker connects as the engine that o describes would.
+// openBroker connects to NATS the same way as an engine with options o.
 func openBroker(ctx context.Context, o Options) (*broker.Broker, error) {
 	external, err := broker.FindExternal(o.External, o.Creds, o.Context)
 	if err != nil {
@@ -155,7 +155,7 @@ func openBroker(ctx context.Context, o Options) (*broker.Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	ca, err := o.ownCA()
+	ca, err := o.readCustomCA()
 	if err != nil {
 		return nil, err
 	}

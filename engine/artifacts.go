@@ -15,35 +15,35 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// What a rollback could bring back stays: of each environment the artifacts that
-// succeeded there last, and those of the last weeks.
+// Artifacts that a rollback could restore are kept: for each environment, the most
+// recent successful ones and all that succeeded within the retention period.
 const (
-	rollbacks   = 10
-	rollbackAge = 30 * 24 * time.Hour
+	rollbackKeepCount = 10
+	rollbackRetention = 30 * 24 * time.Hour
 )
 
-var digests = regexp.MustCompile(`sha256:[0-9a-f]{64}`)
+var digestPattern = regexp.MustCompile(`sha256:[0-9a-f]{64}`)
 
-// neededArtifacts gives the digests of the artifacts that must stay: those named
-// by what goes on (runs that have not ended, events that start runs), by
-// definitions in force, and by what an environment runs or could go back to, with
-// all that the run of such a deployment has made.
+// neededArtifacts returns the digests of the artifacts that must be kept: those
+// referenced by work in progress (unfinished runs and events that start runs), by
+// the active definitions, and by an environment's live version or rollback targets,
+// including everything that the runs of those deployments produced.
 func (e *Engine) neededArtifacts(ctx context.Context) (map[string]bool, error) {
 	needed := map[string]bool{}
 	add := func(text []byte) {
-		for _, d := range digests.FindAll(text, -1) {
+		for _, d := range digestPattern.FindAll(text, -1) {
 			needed[string(d)] = true
 		}
 	}
-	runs := map[string]bool{} // of deployments that count
+	runs := map[string]bool{} // runs whose deployments are kept
 	err := e.log.LastPerSubject(ctx, []string{journal.AllRecords}, func(entry journal.Entry) error {
 		h, err := record.DecodeHead(entry.Data)
 		if err != nil {
-			return err // nothing is removed while it is not known what is needed
+			return err // delete nothing unless the full set of needed artifacts is known
 		}
 		switch h.Aggregate {
 		case record.Environment:
-			return environmentNeeds(entry.Data, add, runs)
+			return addEnvironmentArtifacts(entry.Data, add, runs)
 		case record.Run:
 			if h.Status != run.StatusDone || h.Busy || h.Old {
 				add(entry.Data)
@@ -52,7 +52,7 @@ func (e *Engine) neededArtifacts(ctx context.Context) (map[string]bool, error) {
 			if h.Busy || h.Old {
 				add(entry.Data)
 			}
-		case record.Page, record.Marks: // they name artifacts that nothing needs
+		case record.Page, record.Marks: // references from these do not keep an artifact alive
 		default:
 			add(entry.Data)
 		}
@@ -77,8 +77,9 @@ func (e *Engine) neededArtifacts(ctx context.Context) (map[string]bool, error) {
 	return needed, nil
 }
 
-// environmentNeeds adds what an environment runs and could go back to.
-func environmentNeeds(stored []byte, add func([]byte), runs map[string]bool) error {
+// addEnvironmentArtifacts adds the artifacts that an environment runs or could roll
+// back to.
+func addEnvironmentArtifacts(stored []byte, add func([]byte), runs map[string]bool) error {
 	r, err := record.Decode(stored)
 	if err != nil {
 		return err
@@ -97,7 +98,7 @@ func environmentNeeds(stored []byte, add func([]byte), runs map[string]bool) err
 	}
 	completed := 0
 	for _, d := range slices.Backward(state.Versions(nil).Recent) {
-		if d.LiveAt == 0 || d.Status == events.DeploymentRolledBack || completed == rollbacks {
+		if d.LiveAt == 0 || d.Status == events.DeploymentRolledBack || completed == rollbackKeepCount {
 			continue
 		}
 		completed++
@@ -106,12 +107,12 @@ func environmentNeeds(stored []byte, add func([]byte), runs map[string]bool) err
 		}
 	}
 	for i, s := range state.Succeeded {
-		if i < rollbacks || time.Since(time.UnixMilli(s.At)) < rollbackAge {
+		if i < rollbackKeepCount || time.Since(time.UnixMilli(s.At)) < rollbackRetention {
 			add([]byte(s.Artifact))
 			runs[s.Run] = true
 		}
 	}
-	going, err := json.Marshal([]any{state.Asked, state.Outbox})
-	add(going)
+	inFlight, err := json.Marshal([]any{state.Asked, state.Outbox})
+	add(inFlight)
 	return err
 }

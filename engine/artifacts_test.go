@@ -7,13 +7,13 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// What goes on keeps its artifacts, and so do an environment that runs them and
-// definitions that name them. The artifacts of a run that has ended may go.
-func TestArtifactsStayWhileSomethingNamesThem(t *testing.T) {
+// Artifacts are kept while an unfinished run, an environment or a definition refers
+// to them. Those of a finished run may be deleted.
+func TestNeededArtifacts_KeepsReferencedDigests(t *testing.T) {
 	t.Parallel()
 	digest := func(c string) string { return "sha256:" + strings.Repeat(c, 64) }
-	m := alone(t)
-	m.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: `apiVersion: penstock/v1
+	m := startStandalone(t)
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: `apiVersion: penstock/v1
 kind: Environment
 metadata: {name: production}
 ---
@@ -30,7 +30,7 @@ spec:
 `}}}, nil)
 	needs := func(when string, want map[string]bool) {
 		t.Helper()
-		soon(t, when, func() bool { // a run that has ended still tells others so
+		eventually(t, when, func() bool { // a finished run may still be sending messages
 			got, err := m.neededArtifacts(t.Context())
 			if err != nil {
 				t.Fatal(err)
@@ -44,11 +44,11 @@ spec:
 		})
 	}
 	var first, second events.RunView
-	m.asks(t, events.VerbStart, events.StartRun{ID: "a", Workflow: "ship", Inputs: map[string]any{"artifact": digest("a")}}, &first)
-	m.asks(t, events.VerbStart, events.StartRun{ID: "b", Workflow: "ship", Inputs: map[string]any{"artifact": digest("b")}}, &second)
+	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "a", Workflow: "ship", Inputs: map[string]any{"artifact": digest("a")}}, &first)
+	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "b", Workflow: "ship", Inputs: map[string]any{"artifact": digest("b")}}, &second)
 	needs("both runs go on", map[string]bool{"a": true, "b": true, "c": false, "d": true})
-	m.asks(t, events.VerbCancel, events.CancelRun{ID: "c", Run: second.ID}, nil)
-	m.ends(t, second.ID, events.Cancelled)
+	m.mustRequest(t, events.VerbCancel, events.CancelRun{ID: "c", Run: second.ID}, nil)
+	m.awaitOutcome(t, second.ID, events.Cancelled)
 	needs("one run has ended", map[string]bool{"a": true, "b": false, "d": true})
 
 	state := `{"name":"production","t":1,"deployed":{"run":"x","artifact":"` + digest("e") + `"},"succeeded":[`
@@ -57,7 +57,7 @@ spec:
 	}
 	needed, runs := map[string]bool{}, map[string]bool{}
 	record := []byte(`{"f":1,"agg":"env","id":"production","v":1,"state":` + state + `]}}`)
-	if err := environmentNeeds(record, func(d []byte) { needed[string(d)] = true }, runs); err != nil {
+	if err := addEnvironmentArtifacts(record, func(d []byte) { needed[string(d)] = true }, runs); err != nil {
 		t.Fatal(err)
 	}
 	if !needed[digest("e")] || !needed[digest("9")] || needed[digest("f")] || !runs["x"] || !runs["r0"] || runs["rf"] {

@@ -13,112 +13,114 @@ import (
 )
 
 const (
-	// watchShare is the part of a core that looking after the record takes, here
-	// and in the server.
-	watchShare = 0.05
-	// watchWindow is how far back a round reads the audit log: as far as the
-	// store keeps records of what has ended, and some days.
-	watchWindow = 35 * 24 * time.Hour
+	// verifyCPUShare is the fraction of a CPU core that background verification may use,
+	// in the engine and the NATS server together.
+	verifyCPUShare = 0.05
+	// verifyWindow is how far back each verification pass reads the audit log: the
+	// store's retention of finished runs plus a few days.
+	verifyWindow = 35 * 24 * time.Hour
 )
 
-// keepAudit brings the record into the audit log, until ctx ends. One engine
-// does so for all.
-func (e *Engine) keepAudit(ctx context.Context) {
+// runAuditWriter copies records to the audit log until ctx is done. Only one engine
+// in a cluster runs it.
+func (e *Engine) runAuditWriter(ctx context.Context) {
 	audit.NewWriter(audit.Options{Source: e.log, Store: e.audit, Instance: e.o.Instance, Stop: e.stopPartition, Log: e.o.Log}).Run(ctx)
 }
 
-// watchRecord decides again, slowly, what the partitions hold that this engine
-// owns, and stops one whose record is not what it was. A decision that comes out
-// otherwise is told, and work goes on. Every engine does so for its own.
-func (e *Engine) watchRecord(ctx context.Context) {
+// runBackgroundVerifier slowly replays the records of this engine's partitions and
+// stops a partition whose records were altered. A decision that replays to a
+// different result is reported but stops nothing. Every engine runs it.
+func (e *Engine) runBackgroundVerifier(ctx context.Context) {
 	audit.Watch(ctx, audit.WatchOptions{
 		Verifier: &audit.Verifier{Log: e.log, Store: e.audit, Definitions: e.defs},
-		Share:    watchShare,
+		Share:    verifyCPUShare,
 		Owns:     e.owner.Owns,
-		Stop:     e.stopPartition, Differ: e.differs, Window: watchWindow, Log: e.o.Log,
+		Stop:     e.stopPartition, Differ: e.setReplayMismatch, Window: verifyWindow, Log: e.o.Log,
 	})
 }
 
-// differs notes what the verification of a partition has found and what stops
-// nothing.
-func (e *Engine) differs(vp int, problems []string) {
+// setReplayMismatch records the first non-fatal problem that verification found in a
+// partition, or clears it.
+func (e *Engine) setReplayMismatch(partitionID int, problems []string) {
 	if len(problems) == 0 {
-		e.differ.Delete(vp)
+		e.replayMismatches.Delete(partitionID)
 		return
 	}
-	e.differ.Store(vp, problems[0])
+	e.replayMismatches.Store(partitionID, problems[0])
 }
 
-// mendCheckpoints has partitions whose checkpoint cannot be read stopped, also
-// when nothing shows that any more.
-func (e *Engine) mendCheckpoints(ctx context.Context) error {
+// repairCheckpoints replaces unreadable checkpoints with ones that stop their
+// partitions, so that they stay stopped after the damage is no longer visible.
+func (e *Engine) repairCheckpoints(ctx context.Context) error {
 	log, ours := e.log.(*journal.Log)
-	if !ours || !e.alone() {
+	if !ours || !e.isStandalone() {
 		return nil
 	}
-	instead, err := json.Marshal(partition.Checkpoint{Stop: "its checkpoint could not be read, since the store's file is damaged: it is not known whether records were lost"})
+	replacement, err := json.Marshal(partition.Checkpoint{Stop: "its checkpoint could not be read, since the store's file is damaged: it is not known whether records were lost"})
 	if err != nil {
 		return err
 	}
-	vps, err := log.MendCheckpoints(ctx, e.js.engine, instead)
-	if len(vps) > 0 {
-		e.o.Log.Error("the checkpoint file is damaged", "partitions", vps)
+	partitionIDs, err := log.MendCheckpoints(ctx, e.js.engine, replacement)
+	if len(partitionIDs) > 0 {
+		e.o.Log.Error("the checkpoint file is damaged", "partitions", partitionIDs)
 	}
 	return err
 }
 
-// afterDamage compares all of the record with the audit log where the server
-// says that files of the record were damaged.
-func (e *Engine) afterDamage(ctx context.Context, vps []int, lost map[int]error) error {
+// verifyIfDamaged compares the given partitions with the audit log if the server
+// reports damaged log files, and adds the broken ones to lost.
+func (e *Engine) verifyIfDamaged(ctx context.Context, partitionIDs []int, lost map[int]error) error {
 	damaged, err := journal.Damaged(ctx, e.js.engine)
 	if err != nil || !damaged {
 		return err
 	}
 	e.o.Log.Error("the log's files are damaged; comparing the whole log with the audit log before work continues, which takes a while")
 	v := &audit.Verifier{Log: e.log, Store: e.audit, Definitions: e.defs}
-	for _, vp := range vps {
-		r, err := v.Partition(ctx, vp, time.Now().Add(-watchWindow))
+	for _, partitionID := range partitionIDs {
+		r, err := v.Partition(ctx, partitionID, time.Now().Add(-verifyWindow))
 		if err != nil {
 			return err
 		}
 		if err := r.Broken(); err != nil {
-			lost[vp] = err
+			lost[partitionID] = err
 		}
 	}
 	return nil
 }
 
-// removeRecords removes from the store what only the audit log need keep.
-func (e *Engine) removeRecords(ctx context.Context) {
-	r := janitor.Records{Audit: e.audit, Log: e.js.engine, Marks: e.kv, Passed: e.carriedOut, Keep: e.o.KeepRecords, Logger: e.o.Log}
+// runRecordJanitor deletes from the store the records that only the audit log needs
+// to keep.
+func (e *Engine) runRecordJanitor(ctx context.Context) {
+	r := janitor.Records{Audit: e.audit, Log: e.js.engine, Marks: e.kv, Passed: e.processedSequences, Keep: e.o.KeepRecords, Logger: e.o.Log}
 	r.Run(ctx)
 }
 
-// carriedOut gives for each partition up to where all of it is carried out.
-func (e *Engine) carriedOut(ctx context.Context) (map[int]uint64, error) {
+// processedSequences returns, for each partition, the sequence up to which all
+// records are fully processed.
+func (e *Engine) processedSequences(ctx context.Context) (map[int]uint64, error) {
 	stored, err := e.log.LoadCheckpoints(ctx)
 	if err != nil {
 		return nil, err
 	}
 	passed := map[int]uint64{}
-	for vp, p := range stored {
+	for partitionID, p := range stored {
 		var c partition.Checkpoint
 		if err := json.Unmarshal(p, &c); err != nil {
-			continue // its owner says so; nothing of it is removed
+			continue // the partition's owner reports this; none of its records are deleted
 		}
-		passed[vp] = c.Seq
+		passed[partitionID] = c.Seq
 	}
 	return passed, nil
 }
 
-// stopPartition stops a partition whose record does not fit. One that another
-// engine owns is stopped by that one when it comes to it.
-func (e *Engine) stopPartition(vp int, err error) {
-	e.owner.Stop(vp, err) // which does nothing unless it is owned here
+// stopPartition stops a partition whose records are inconsistent. If another engine
+// owns the partition, that engine stops it when it finds the problem.
+func (e *Engine) stopPartition(partitionID int, err error) {
+	e.owner.Stop(partitionID, err) // no-op unless this engine owns the partition
 }
 
-// closeNotes stores the notes for the audit log that wait.
-func closeNotes(ctx context.Context, n *audit.Notes, log *slog.Logger) {
+// flushAuditNotes writes the pending audit notes and closes n.
+func flushAuditNotes(ctx context.Context, n *audit.Notes, log *slog.Logger) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	if err := n.Close(ctx); err != nil {

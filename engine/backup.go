@@ -24,35 +24,35 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// BackupManifest says what a backup holds.
+// BackupManifest lists the contents of a backup.
 type BackupManifest = backup.Manifest
 
 // VerifyBackup reads a whole backup and compares it with its manifest.
 func VerifyBackup(r io.Reader) (*BackupManifest, error) { return backup.Verify(r) }
 
-// backup writes a copy of the installation.
-func (e *Engine) backup(ctx context.Context, w io.Writer) error {
+// streamBackup writes a backup of the installation to w.
+func (e *Engine) streamBackup(ctx context.Context, w io.Writer) error {
 	_, err := writeBackup(ctx, e.broker, e.o, w)
 	return err
 }
 
-// Backup writes a copy of the installation of an external server, which o
-// names, without an engine.
+// Backup writes a backup of the installation on the external server that o names,
+// without starting an engine.
 func Backup(ctx context.Context, o Options, w io.Writer) (*BackupManifest, error) {
 	b, err := openBroker(ctx, o)
 	if err != nil {
 		return nil, err
 	}
 	defer b.Close(context.WithoutCancel(ctx))
-	if err := noteBackup(ctx, b, o); err != nil {
+	if err := auditBackup(ctx, b, o); err != nil {
 		return nil, err
 	}
 	return writeBackup(ctx, b, o, w)
 }
 
-// noteBackup writes into the audit log who makes a copy without an engine: the
-// user of this program, since the server knows a login of the engine only.
-func noteBackup(ctx context.Context, b *broker.Broker, o Options) error {
+// auditBackup records in the audit log who takes a backup without an engine. It
+// names the operating system user, because the server only knows the engine's login.
+func auditBackup(ctx context.Context, b *broker.Broker, o Options) error {
 	js, err := jetstream.New(b.Engine)
 	if err != nil {
 		return err
@@ -65,7 +65,7 @@ func noteBackup(ctx context.Context, b *broker.Broker, o Options) error {
 	log := cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	notes := audit.NewNotes(audit.Open(js), by, log)
 	err = notes.Add(ctx, audit.Note{At: time.Now().UnixMilli(), By: by, Via: "nats", Verb: events.VerbBackup, Status: events.StatusApplied})
-	closeNotes(ctx, notes, log) // a store that takes no more can be copied all the same
+	flushAuditNotes(ctx, notes, log) // a full store can still be backed up
 	return err
 }
 
@@ -74,27 +74,27 @@ func writeBackup(ctx context.Context, b *broker.Broker, o Options, w io.Writer) 
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	return backup.Write(ctx, connsOf(b), backup.Options{Version: o.version(), Principals: principals}, w)
+	return backup.Write(ctx, backupConns(b), backup.Options{Version: o.version(), Principals: principals}, w)
 }
 
-func connsOf(b *broker.Broker) backup.Conns {
+func backupConns(b *broker.Broker) backup.Conns {
 	return backup.Conns{events.AccountEngine: b.Engine, events.AccountWork: b.Work, events.AccountNotify: b.Notify, events.AccountExt: b.Ext}
 }
 
-// Restore restores a backup into the data directory of o, which must be empty,
-// or into the external server that o names, which must have none of the
-// streams. Every partition is stopped then: see package backup.
+// Restore restores a backup into the data directory of o, which must be empty, or
+// into the external server that o names, which must have none of the streams. All
+// partitions are stopped afterward; see package backup.
 func Restore(ctx context.Context, o Options, file io.ReadSeeker) (m *BackupManifest, err error) {
-	// A file that is no backup leaves nothing behind.
+	// Verify first, so that an invalid file leaves nothing behind.
 	if _, err := backup.Verify(file); err != nil {
 		return nil, err
 	}
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
-	var was []string
-	if !o.external() {
-		if was, err = emptyDir(o.Dir); err != nil {
+	var existing []string
+	if !o.usesExternalNATS() {
+		if existing, err = checkRestoreDir(o.Dir); err != nil {
 			return nil, err
 		}
 		o.Listen = broker.ListenNot
@@ -103,25 +103,25 @@ func Restore(ctx context.Context, o Options, file io.ReadSeeker) (m *BackupManif
 	if err != nil {
 		return nil, err
 	}
-	// What was restored counts when the server has written it all.
+	// The restore succeeds only after the server has flushed everything.
 	defer func() {
 		err = errors.Join(err, b.Close(context.WithoutCancel(ctx)))
-		if err != nil && !o.external() {
-			err = errors.Join(err, removeOthers(o.Dir, was))
+		if err != nil && !o.usesExternalNATS() {
+			err = errors.Join(err, removeNewEntries(o.Dir, existing))
 		}
 	}()
-	m, err = backup.Read(ctx, file, backup.Into{Conns: connsOf(b), Replicas: b.Replicas(), Principals: func(content []byte) error {
+	m, err = backup.Read(ctx, file, backup.Into{Conns: backupConns(b), Replicas: b.Replicas(), Principals: func(content []byte) error {
 		return writePrincipals(o.Dir, content)
 	}})
 	if err != nil {
 		return nil, err
 	}
-	// Those that the backup has none of, of a newer version than its own, and
-	// the limits of all.
+	// Create the streams that were added after the backup's version, and set the limits
+	// of all streams.
 	return m, b.MakeStreams(ctx)
 }
 
-// writePrincipals keeps the principals for the next start.
+// writePrincipals saves the principals for the next start.
 func writePrincipals(dir string, content []byte) error {
 	path := filepath.Join(dir, broker.PrincipalsFile)
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -130,9 +130,9 @@ func writePrincipals(dir string, content []byte) error {
 	return os.WriteFile(path, content, 0o600)
 }
 
-// NeedTaskKey names the workers on other hosts whose credentials trust the key
-// that signed tasks before a restore. needed is false when the restored data
-// directory has a key.
+// NeedTaskKey returns the remote workers whose credentials trust the task signing
+// key from before a restore. needed is false if the restored data directory has a
+// key.
 func NeedTaskKey(dir string) (workers []string, needed bool) {
 	if _, err := os.Stat(filepath.Join(dir, taskKeyFile)); err == nil {
 		return nil, false
@@ -150,10 +150,10 @@ func NeedTaskKey(dir string) (workers []string, needed bool) {
 	return workers, len(workers) > 0
 }
 
-// emptyDir refuses a data directory in which an engine has worked, and lists
-// what it has: the remains of a restore that was killed, which backup.Read looks
-// at, and the key that signs tasks, which may be put back before.
-func emptyDir(dir string) (has []string, err error) {
+// checkRestoreDir rejects a data directory that an engine has used, and returns its
+// entries. It allows the remains of an interrupted restore, which backup.Read
+// inspects, and the task signing key, which may be put back first.
+func checkRestoreDir(dir string) (entries []string, err error) {
 	list, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -162,16 +162,16 @@ func emptyDir(dir string) (has []string, err error) {
 		if !slices.Contains([]string{"jetstream", "auth", "broker.json", broker.FormatFile, "lock", "stopped", "lost+found", taskKeyFile}, e.Name()) {
 			return nil, fmt.Errorf("data directory %s is not empty (it has %s): a backup is restored to an empty one, never over what is there", dir, e.Name())
 		}
-		has = append(has, e.Name())
+		entries = append(entries, e.Name())
 	}
-	return has, nil
+	return entries, nil
 }
 
-// removeOthers removes what has come into a directory.
-func removeOthers(dir string, was []string) error {
+// removeNewEntries removes the entries of dir that are not in existing.
+func removeNewEntries(dir string, existing []string) error {
 	list, err := os.ReadDir(dir)
 	for _, e := range list {
-		if !slices.Contains(was, e.Name()) {
+		if !slices.Contains(existing, e.Name()) {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
 		}
 	}

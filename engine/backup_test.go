@@ -14,8 +14,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// refused asks for what must not be done, and gives the reason.
-func (m *member) refused(t *testing.T, verb string, req any) string {
+// mustReject sends a request that must fail, and returns the reason.
+func (m *testEngine) mustReject(t *testing.T, verb string, req any) string {
 	t.Helper()
 	body, err := json.Marshal(req)
 	if err != nil {
@@ -30,19 +30,19 @@ func (m *member) refused(t *testing.T, verb string, req any) string {
 	return a.Reason
 }
 
-func TestAServerApartIsCopiedWithoutAnEngineAndTheCopyStandsStill(t *testing.T) {
+func TestBackup_ExternalServerRestoresWithPartitionsStopped(t *testing.T) {
 	t.Parallel()
-	from := natsApart(t)
-	a := join(t, from, "a")
-	a.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: asking}}}, nil)
+	from := startExternalNATS(t)
+	a := startEngineAndWait(t, from, "a")
+	a.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: approvalWorkflowYAML}}}, nil)
 	var runs []events.RunView
 	for i := range 8 {
 		var r events.RunView
-		a.asks(t, events.VerbStart, events.StartRun{ID: fmt.Sprint("s", i), Workflow: "asking"}, &r)
+		a.mustRequest(t, events.VerbStart, events.StartRun{ID: fmt.Sprint("s", i), Workflow: "asking"}, &r)
 		runs = append(runs, r)
 	}
 	a.stop()
-	if err := <-a.ended; err != nil {
+	if err := <-a.runErr; err != nil {
 		t.Fatal(err)
 	}
 	var copied bytes.Buffer
@@ -53,39 +53,39 @@ func TestAServerApartIsCopiedWithoutAnEngineAndTheCopyStandsStill(t *testing.T) 
 		t.Error("it is restored over what is there")
 	}
 
-	to := natsApart(t)
+	to := startExternalNATS(t)
 	if _, err := Restore(t.Context(), Options{Dir: t.TempDir(), External: to}, bytes.NewReader(copied.Bytes())); err != nil {
 		t.Fatal(err)
 	}
-	b := join(t, to, "b")
+	b := startEngineAndWait(t, to, "b")
 	for _, r := range runs {
 		var v events.Verification
-		b.asks(t, events.VerbVerify, events.GetRun{Run: r.ID}, &v)
+		b.mustRequest(t, events.VerbVerify, events.GetRun{Run: r.ID}, &v)
 		if !v.OK || v.Records == 0 {
 			t.Errorf("run %s: %+v", r.ID, v)
 		}
-		if why := b.refused(t, events.VerbCancel, events.CancelRun{ID: "c", Run: r.ID}); !strings.Contains(why, "restored from a backup") {
+		if why := b.mustReject(t, events.VerbCancel, events.CancelRun{ID: "c", Run: r.ID}); !strings.Contains(why, "restored from a backup") {
 			t.Errorf("run %s cannot be cancelled: %s", r.ID, why)
 		}
 	}
-	if why := b.refused(t, events.VerbStart, events.StartRun{ID: "late", Workflow: "asking"}); !strings.Contains(why, "restored from a backup") {
+	if why := b.mustReject(t, events.VerbStart, events.StartRun{ID: "late", Workflow: "asking"}); !strings.Contains(why, "restored from a backup") {
 		t.Errorf("nothing can be started: %s", why)
 	}
 	var stopped events.Epochs
-	b.asks(t, events.VerbNewEpoch, events.NewEpoch{}, &stopped)
+	b.mustRequest(t, events.VerbNewEpoch, events.NewEpoch{}, &stopped)
 	if len(stopped.Epochs) != events.Partitions {
 		t.Fatalf("%d partitions are stopped, want all", len(stopped.Epochs))
 	}
 	for _, p := range stopped.Epochs {
-		b.asks(t, events.VerbNewEpoch, events.NewEpoch{Partition: &p.Partition, Reason: "looked at", Confirm: true}, nil)
+		b.mustRequest(t, events.VerbNewEpoch, events.NewEpoch{Partition: &p.Partition, Reason: "looked at", Confirm: true}, nil)
 	}
 	for _, r := range runs {
-		b.asks(t, events.VerbCancel, events.CancelRun{ID: "c", Run: r.ID}, nil)
+		b.mustRequest(t, events.VerbCancel, events.CancelRun{ID: "c", Run: r.ID}, nil)
 	}
 }
 
-// A backup can be restored where a server was started in vain.
-func TestADirectoryInWhichNoEngineCouldBeginIsEmpty(t *testing.T) {
+// A backup can be restored into a directory in which a server failed to start.
+func TestRestore_AcceptsDirectoryOfFailedStart(t *testing.T) {
 	t.Parallel()
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -100,7 +100,7 @@ func TestADirectoryInWhichNoEngineCouldBeginIsEmpty(t *testing.T) {
 	if err := e.Run(t.Context()); err == nil {
 		t.Fatal("it runs on a port that is taken")
 	}
-	if _, err := emptyDir(dir); err != nil {
+	if _, err := checkRestoreDir(dir); err != nil {
 		t.Error(err)
 	}
 }

@@ -9,25 +9,26 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/broker"
 )
 
-// BenchKind is the kind of the tasks that Bench has done.
+// BenchKind is the task kind that Bench uses.
 const BenchKind = bench.Kind
 
 type (
-	// BenchOptions say what to measure. The zero value of a field is its default.
+	// BenchOptions configures a benchmark. A zero field means its default.
 	BenchOptions = bench.Options
-	// BenchReport is what was measured and where.
+	// BenchReport holds the results of a benchmark and describes the machine.
 	BenchReport = bench.Report
-	// BenchResult is one number and the floor's beside it.
+	// BenchResult is one measurement with the corresponding baseline.
 	BenchResult = bench.Result
 )
 
-// Bench measures Penstock and the floor in turns and gives the medians.
+// Bench alternates between measuring Penstock and the baseline, and returns the
+// medians.
 func Bench(ctx context.Context, o BenchOptions) (*BenchReport, error) {
 	return bench.Run(ctx, startForBench, Version(), o)
 }
 
-// BenchProcess is another process of a benchmark: what to run, with options in
-// JSON, until ctx or in ends. It says on out how far it is.
+// BenchProcess runs a helper process of a benchmark in the given role, with options
+// in JSON, until ctx is done or in is closed. It reports progress on out.
 func BenchProcess(ctx context.Context, role, options string, in io.Reader, out io.Writer) error {
 	return bench.Serve(ctx, startForBench, role, options, in, out)
 }
@@ -42,7 +43,7 @@ func startForBench(ctx context.Context, s bench.Setup) (*bench.Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	e.observe = s.Observe
+	e.onEntry = s.Observe
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan error, 1)
 	go func() { done <- e.Run(ctx) }()
@@ -52,6 +53,6 @@ func startForBench(ctx context.Context, s bench.Setup) (*bench.Engine, error) {
 		return nil, cmp.Or(err, context.Cause(ctx))
 	case <-e.Ready():
 	}
-	return &bench.Engine{Broker: e.broker, Partition: e.owner, Do: e.peers.Do, Info: e.Info, Counts: e.index.Counts, Keeper: e.keeper,
-		Behind: func() int64 { return int64(e.tasks.Waiting() + e.out.Waiting()) }, Done: done, Cancel: cancel}, nil
+	return &bench.Engine{Broker: e.broker, Partition: e.owner, Do: e.peers.Do, Info: e.Info, Counts: e.index.Counts, Keeper: e.membership,
+		Behind: func() int64 { return int64(e.taskRelay.Waiting() + e.eventRelay.Waiting()) }, Done: done, Cancel: cancel}, nil
 }

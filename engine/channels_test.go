@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const heard = `apiVersion: penstock/v1
+const subscribedChannelYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: ship, labels: {team: payments}}
 spec: {initial: over, states: {over: {final: failed}}}
@@ -20,27 +20,27 @@ metadata: {name: payments}
 spec: {url: 'env:PAYMENTS_CHAT', about: [{labels: {team: payments}, outcomes: [failed]}]}
 `
 
-func TestAChannelHearsOfRunsWhoseWorkflowDoesNotNameIt(t *testing.T) {
-	m := alone(t)
+func TestChannel_NotifiedOfSubscribedRuns(t *testing.T) {
+	m := startStandalone(t)
 	start := func(id string) (r events.RunView) {
-		m.asks(t, events.VerbStart, events.StartRun{ID: id, Workflow: "ship"}, &r)
+		m.mustRequest(t, events.VerbStart, events.StartRun{ID: id, Workflow: "ship"}, &r)
 		return r
 	}
-	quiet := strings.Replace(heard, "about:", "templates: {}, about: [] #", 1)
-	m.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: quiet}}}, nil)
+	quiet := strings.Replace(subscribedChannelYAML, "about:", "templates: {}, about: [] #", 1)
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: quiet}}}, nil)
 	before := start("before")
-	soon(t, "the end of the first run is no news any more", func() bool {
-		return slices.ContainsFunc(m.told(t), func(e string) bool { return strings.Contains(e, events.RunFinished) })
+	eventually(t, "the end of the first run is no news any more", func() bool {
+		return slices.ContainsFunc(m.publishedEvents(t), func(e string) bool { return strings.Contains(e, events.RunFinished) })
 	})
-	m.asks(t, events.VerbApply, events.Apply{ID: "2", Files: []events.SourceFile{{Name: "d.yaml", Content: heard}}}, nil)
-	soon(t, "the engine follows what happens", func() bool {
-		at, _, err := connect.NewMemory(m.mirrors, "channels").Load(t.Context())
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "2", Files: []events.SourceFile{{Name: "d.yaml", Content: subscribedChannelYAML}}}, nil)
+	eventually(t, "the engine follows what happens", func() bool {
+		at, _, err := connect.NewMemory(m.mirrorState, "channels").Load(t.Context())
 		return err == nil && at > 0
 	})
 	after := start("after")
 	var told []string
-	soon(t, "the channel hears of the run", func() bool {
-		told = slices.DeleteFunc(m.told(t), func(e string) bool { return !strings.Contains(e, events.Notification) })
+	eventually(t, "the channel hears of the run", func() bool {
+		told = slices.DeleteFunc(m.publishedEvents(t), func(e string) bool { return !strings.Contains(e, events.Notification) })
 		return len(told) > 0
 	})
 	if text := strings.Join(told, "\n"); strings.Contains(text, before.ID) || !strings.Contains(text, after.ID+": failed in state over") {
@@ -48,16 +48,16 @@ func TestAChannelHearsOfRunsWhoseWorkflowDoesNotNameIt(t *testing.T) {
 	}
 
 	var sent events.RunView
-	m.asks(t, events.VerbChannelTest, events.TestChannel{ID: "t", Channel: "payments"}, &sent)
-	soon(t, "a worker is asked to send the test message", func() bool {
-		return strings.Contains(strings.Join(m.story(t, events.ReadEvents{Run: sent.ID}), "\n"), events.ShortType(events.TaskQueued))
+	m.mustRequest(t, events.VerbChannelTest, events.TestChannel{ID: "t", Channel: "payments"}, &sent)
+	eventually(t, "a worker is asked to send the test message", func() bool {
+		return strings.Contains(strings.Join(m.readAllEvents(t, events.ReadEvents{Run: sent.ID}), "\n"), events.ShortType(events.TaskQueued))
 	})
 	var message events.ChannelMessage
-	m.asks(t, events.VerbChannelPreview, events.PreviewChannel{Channel: "payments", Run: before.ID}, &message)
+	m.mustRequest(t, events.VerbChannelPreview, events.PreviewChannel{Channel: "payments", Run: before.ID}, &message)
 	if !strings.Contains(message.Text, before.ID+": failed in state over") {
 		t.Errorf("the preview is %+v", message)
 	}
-	if a := m.as(t, "zoe", events.VerbChannelTest, events.TestChannel{ID: "t", Channel: "payments"}); a.Code != events.CodeDenied {
+	if a := m.requestAs(t, "zoe", events.VerbChannelTest, events.TestChannel{ID: "t", Channel: "payments"}); a.Code != events.CodeDenied {
 		t.Errorf("somebody without a permission sends messages: %+v", a)
 	}
 }

@@ -9,17 +9,17 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/connect/webhook"
 )
 
-// A service that is away for a moment, or has refused one run, is no alarm.
-func TestAConnectionThatFailsForLongIsToldOnce(t *testing.T) {
-	e := alone(t)
+// A brief outage or one rejected run does not count as a failing connection.
+func TestFailingConnection_ReportedAfterGracePeriod(t *testing.T) {
+	e := startStandalone(t)
 	put := func(of string, s connect.Status) string {
 		t.Helper()
-		if err := connect.NewMemory(e.mirrors, of).SaveStatus(t.Context(), s); err != nil {
+		if err := connect.NewMemory(e.mirrorState, of).SaveStatus(t.Context(), s); err != nil {
 			t.Fatal(err)
 		}
-		return e.failingConnection(t.Context())
+		return e.failingConnectionProblem(t.Context())
 	}
-	if err := e.conns.Put(t.Context(), connect.Connection{Name: "github", Kind: connect.GitHub, At: time.Now()}); err != nil {
+	if err := e.connections.Put(t.Context(), connect.Connection{Name: "github", Kind: connect.GitHub, At: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
 	hour := time.Now().Add(-time.Hour)

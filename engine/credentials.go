@@ -27,11 +27,12 @@ const (
 	taskKeyFile = "task-key.pem" // signs tasks
 	pemType     = "PENSTOCK TASK KEY"
 
-	localWorker = "local" // name of the workers on this host
+	localWorker = "local" // principal name of the workers on this host
 )
 
-// taskKey reads the key that signs tasks, or makes it.
-func taskKey(dir string) (ed25519.PrivateKey, error) {
+// loadOrCreateTaskKey returns the task signing key, and creates it if it does not
+// exist.
+func loadOrCreateTaskKey(dir string) (ed25519.PrivateKey, error) {
 	path := filepath.Join(dir, taskKeyFile)
 	p, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -52,15 +53,15 @@ func taskKey(dir string) (ed25519.PrivateKey, error) {
 	return ed25519.NewKeyFromSeed(block.Bytes), nil
 }
 
-// samePort gives the address to listen at: where listen leaves the port open,
-// the port of the last start if it is free, so that workers and people who
-// were connected find the engine again.
-func samePort(listen, before string) string {
+// reusePreviousPort returns the address to listen on. If listen has port 0, it uses
+// the port of the previous start if that is free, so that existing workers and
+// clients can reconnect.
+func reusePreviousPort(listen, previousURL string) string {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil || port != "0" {
 		return listen
 	}
-	u, err := url.Parse(before)
+	u, err := url.Parse(previousURL)
 	if err != nil || u.Port() == "" {
 		return listen
 	}
@@ -73,8 +74,9 @@ func samePort(listen, before string) string {
 	return address
 }
 
-// lastAddresses gives the addresses of the last start; empty at the first.
-func lastAddresses(dir string) (nats, http string) {
+// previousAddresses returns the addresses of the previous start, or empty strings on
+// the first start.
+func previousAddresses(dir string) (nats, http string) {
 	c, err := bus.ReadCredential(filepath.Join(dir, AdminFile))
 	if err != nil {
 		return "", ""
@@ -82,32 +84,33 @@ func lastAddresses(dir string) (nats, http string) {
 	return c.URL, c.HTTP
 }
 
-// writeCredentials keeps the credentials of the administrator and of local
-// workers in the data directory, with the addresses of this start.
+// writeCredentials saves the credentials of the administrator and of local workers
+// in the data directory, with the current addresses.
 func (e *Engine) writeCredentials() error {
 	if err := e.writeCredential(AdminFile, bus.KindAdmin, "admin"); err != nil {
 		return err
 	}
-	if e.external() {
+	if e.usesExternalNATS() {
 		return nil // workers are users of the external server
 	}
 	return e.writeCredential(WorkerFile, bus.KindWorker, localWorker)
 }
 
-// external says that the NATS server is not the embedded one.
-func (e *Engine) external() bool { return e.o.external() }
+// usesExternalNATS reports whether the engine connects to an external NATS server
+// instead of the embedded one.
+func (e *Engine) usesExternalNATS() bool { return e.o.usesExternalNATS() }
 
-func (o Options) external() bool { return o.External != "" || o.Creds != "" || o.Context != "" }
+func (o Options) usesExternalNATS() bool { return o.External != "" || o.Creds != "" || o.Context != "" }
 
 func (e *Engine) writeCredential(file, kind, name string) error {
-	if e.external() && !e.broker.Revoked(name).IsZero() { // by an administrator, who has another credential
+	if e.usesExternalNATS() && !e.broker.Revoked(name).IsZero() { // revoked by an administrator, who has another credential
 		return nil
 	}
 	path := filepath.Join(e.o.Dir, file)
 	known := slices.ContainsFunc(e.broker.ListPrincipals(), func(p events.Principal) bool { return p.Kind == kind && p.Name == name })
 	c, err := bus.ReadCredential(path)
 	lost := err != nil || c.Name != name
-	if known && lost && !e.external() { // its secret is in no file any more
+	if known && lost && !e.usesExternalNATS() { // no file holds its secret anymore
 		if err := e.broker.RevokePrincipal(kind, name); err != nil {
 			return err
 		}
@@ -118,7 +121,7 @@ func (e *Engine) writeCredential(file, kind, name string) error {
 		switch {
 		case err == nil:
 			c, lost = &added, false
-		case !e.external() || !errors.Is(err, broker.ErrExists): // made by another engine that starts at the same time
+		case !e.usesExternalNATS() || !errors.Is(err, broker.ErrExists): // ErrExists means that another engine created it concurrently
 			return err
 		}
 	}
@@ -126,27 +129,27 @@ func (e *Engine) writeCredential(file, kind, name string) error {
 	case lost: // another engine of the installation may have its secret
 		e.o.Log.Info("this engine has no administrator credential: copy "+file+" from the data directory of the engine that created it, or create one there with penstock auth admin add", "file", path)
 		return nil
-	case !e.external() && !e.broker.Works(c.Token): // it is newer than the backup that was restored, for example
+	case !e.usesExternalNATS() && !e.broker.Works(c.Token): // for example, it is newer than the restored backup
 		renewed, err := e.broker.RenewPrincipal(events.RenewPrincipal{Kind: kind, Name: name})
 		if err != nil {
 			return err
 		}
 		c.Renew(&renewed)
 	}
-	if e.external() && c.Password == c.Token && c.Password != "" { // of the embedded server, from which the installation has moved
+	if e.usesExternalNATS() && c.Password == c.Token && c.Password != "" { // left over from the embedded server, which the installation no longer uses
 		c.URL, c.Password = "", ""
 	}
-	if !e.external() || c.URL == "" {
+	if !e.usesExternalNATS() || c.URL == "" {
 		c.URL = e.info.NATS
 	}
-	c.HTTP, c.TaskKeys, c.CACerts = e.info.HTTP, e.keeper.TaskKeys(), e.broker.CA()
+	c.HTTP, c.TaskKeys, c.CACerts = e.info.HTTP, e.membership.TaskKeys(), e.broker.CA()
 	return c.Write(path)
 }
 
-// credentialsChanged carries on when credentials were made, renewed or revoked:
-// all engines know it when it returns. Those that the data directory has are
-// renewed there, too.
-func (e *Engine) credentialsChanged(ctx context.Context, renewed *bus.Credential) {
+// propagateCredentialChange notifies all engines that a credential was created,
+// renewed or revoked, and waits for them to confirm. It also updates a renewed
+// credential in the data directory.
+func (e *Engine) propagateCredentialChange(ctx context.Context, renewed *bus.Credential) {
 	for _, file := range []string{AdminFile, WorkerFile} {
 		path := filepath.Join(e.o.Dir, file)
 		own, err := bus.ReadCredential(path)
@@ -158,11 +161,11 @@ func (e *Engine) credentialsChanged(ctx context.Context, renewed *bus.Credential
 			e.o.Log.Error("a credential in the data directory still has its previous secret; restart the server before that secret expires", "file", path, "error", err)
 		}
 	}
-	e.tellAll(ctx, topicCredentials, e.broker.CredentialsAt(), "a change of credentials")
+	e.broadcastAndWait(ctx, topicCredentials, e.broker.CredentialsAt(), "a change of credentials")
 }
 
-// awaitCredentials answers another engine when this one knows what that one has
-// changed.
+// awaitCredentials responds to a peer once this engine has seen the peer's
+// credential change.
 func (e *Engine) awaitCredentials(ctx context.Context, body []byte) (any, error) {
 	var newest uint64
 	if err := json.Unmarshal(body, &newest); err != nil {

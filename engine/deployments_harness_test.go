@@ -20,31 +20,31 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// site is a real engine with a test that plays all of its users and workers. After
-// every action it waits until the engine has nothing left to do, so tests need no
-// timing. Each repository has one branch, and its commits are called v1, v2 and so on.
-type site struct {
+// deployHarness is a real engine for which the test plays all users and workers.
+// After every action it waits until the engine is idle, so tests need no timing.
+// Each repository has one branch, and its commits are called v1, v2 and so on.
+type deployHarness struct {
 	t   *testing.T
 	dir string
-	*member
+	*testEngine
 	requests int
 
-	mu      sync.Mutex
-	changed chan struct{}
-	pending map[string]int        // unanswered messages, by aggregate
-	states  map[string]*run.State // by run
-	events  int                   // incoming events that are recorded
+	mu             sync.Mutex
+	changed        chan struct{}
+	pending        map[string]int        // unanswered messages, by aggregate
+	states         map[string]*run.State // by run
+	recordedEvents int                   // number of incoming events
 
-	held    func(*events.Task) bool           // reports whether a task is left waiting
-	slow    func(*events.Task) bool           // reports whether a task is started and left running
-	result  func(*events.Task) *events.Result // overrides the result of a task
-	tasks   map[string]*events.Task           // by ID
-	started []*events.Task                    // in order
-	done    []*events.Task                    // deploy tasks that succeeded, in order
-	names   map[string]string                 // the version behind each commit and digest, as "shop/v1"
+	leaveQueued    func(*events.Task) bool           // reports whether a task is left waiting
+	leaveRunning   func(*events.Task) bool           // reports whether a task is started and left running
+	overrideResult func(*events.Task) *events.Result // may return nil for the default result
+	tasks          map[string]*events.Task           // by ID
+	started        []*events.Task                    // in order
+	deployed       []*events.Task                    // deploy tasks that succeeded, in order
+	versionByID    map[string]string                 // the version behind each commit and digest, as "shop/v1"
 }
 
-const sitePeople = `apiVersion: penstock/v1
+const harnessRolesYAML = `apiVersion: penstock/v1
 kind: Roles
 metadata: {name: people}
 spec:
@@ -56,33 +56,33 @@ spec:
     - {roles: [testers], allow: [environment.hold], environments: [staging]}
 `
 
-func newSite(t *testing.T, definitions ...string) *site {
+func newDeployHarness(t *testing.T, definitions ...string) *deployHarness {
 	t.Helper()
-	s := &site{t: t, dir: t.TempDir(), changed: make(chan struct{}, 1), pending: map[string]int{}, states: map[string]*run.State{},
-		tasks: map[string]*events.Task{}, names: map[string]string{}}
+	s := &deployHarness{t: t, dir: t.TempDir(), changed: make(chan struct{}, 1), pending: map[string]int{}, states: map[string]*run.State{},
+		tasks: map[string]*events.Task{}, versionByID: map[string]string{}}
 	s.startEngine()
-	s.apply(append(definitions, sitePeople)...)
+	s.apply(append(definitions, harnessRolesYAML)...)
 	return s
 }
 
-func (s *site) startEngine() {
-	s.member = alone(s.t, func(e *Engine) { e.o.Dir, e.observe, e.o.HeartbeatTimeout = s.dir, s.observe, time.Hour })
+func (s *deployHarness) startEngine() {
+	s.testEngine = startStandalone(s.t, func(e *Engine) { e.o.Dir, e.onEntry, e.o.HeartbeatTimeout = s.dir, s.observe, time.Hour })
 }
 
-func (s *site) stopEngine() {
+func (s *deployHarness) stopEngine() {
 	s.stop()
-	if err := <-s.ended; err != nil {
+	if err := <-s.runErr; err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *site) restartEngine() {
+func (s *deployHarness) restartEngine() {
 	s.stopEngine()
 	s.startEngine()
-	s.settle()
+	s.runUntilIdle()
 }
 
-func (s *site) observe(e partition.Entry) {
+func (s *deployHarness) observe(e partition.Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	key := e.Aggregate + "/" + e.ID
@@ -91,7 +91,7 @@ func (s *site) observe(e partition.Entry) {
 		s.states[e.ID], s.pending[key] = state, len(state.Outbox)
 	case interface{ Messages() []record.Send }:
 		if _, known := s.pending[key]; !known && e.Aggregate == record.Event {
-			s.events++
+			s.recordedEvents++
 		}
 		s.pending[key] = len(state.Messages())
 	}
@@ -102,7 +102,7 @@ func (s *site) observe(e partition.Entry) {
 }
 
 // await blocks until a condition on the observed state is true.
-func (s *site) await(what string, condition func() bool) {
+func (s *deployHarness) await(what string, condition func() bool) {
 	s.t.Helper()
 	for deadline := time.After(time.Minute); ; {
 		s.mu.Lock()
@@ -119,8 +119,9 @@ func (s *site) await(what string, condition func() bool) {
 	}
 }
 
-// settle does every task that is not held, until nothing is left to do.
-func (s *site) settle() {
+// runUntilIdle performs every task that is not held back, until nothing is left to
+// do.
+func (s *deployHarness) runUntilIdle() {
 	s.t.Helper()
 	for progress := true; progress; {
 		var states []*run.State
@@ -131,29 +132,30 @@ func (s *site) settle() {
 		slices.SortFunc(states, func(a, b *run.State) int {
 			return cmp.Or(cmp.Compare(a.StartedAt, b.StartedAt), cmp.Compare(a.ID, b.ID))
 		})
-		progress = slices.ContainsFunc(states, s.work)
+		progress = slices.ContainsFunc(states, s.advanceOneTask)
 	}
 }
 
-// work starts or finishes one task of a run, and reports whether there was one.
-func (s *site) work(st *run.State) bool {
+// advanceOneTask starts or finishes one task of a run, and reports whether there was
+// one.
+func (s *deployHarness) advanceOneTask(st *run.State) bool {
 	for _, t := range st.Tasks {
 		if t.Status != "queued" && t.Status != "running" && t.Status != "cancelling" {
 			continue
 		}
-		task := s.task(st.ID, t.ID)
+		task := s.publishedTask(st.ID, t.ID)
 		switch {
-		case t.Status == "queued" && (s.held == nil || !s.held(task)):
+		case t.Status == "queued" && (s.leaveQueued == nil || !s.leaveQueued(task)):
 			var started events.Started
-			s.decode(s.asWorker(task, events.VerbAttemptStart, events.StartRequest{Task: task.ID, Run: task.Run, Worker: "w", Secrets: true}), &started)
+			s.decodeResult(s.requestAsWorker(task, events.VerbAttemptStart, events.StartRequest{Task: task.ID, Run: task.Run, Worker: "w", Secrets: true}), &started)
 			task.With = task.Unmask(started.Secrets)
 			s.started = append(s.started, task)
 			return true
-		case t.Status != "queued" && (s.slow == nil || !s.slow(task)):
+		case t.Status != "queued" && (s.leaveRunning == nil || !s.leaveRunning(task)):
 			result := s.resultOf(task)
-			s.asWorker(task, events.VerbAttemptFinish, events.FinishRequest{Task: task.ID, Run: task.Run, Worker: "w", Result: result})
+			s.requestAsWorker(task, events.VerbAttemptFinish, events.FinishRequest{Task: task.ID, Run: task.Run, Worker: "w", Result: result})
 			if task.Kind == "deploy" && result.Outcome == events.Succeeded {
-				s.done = append(s.done, task)
+				s.deployed = append(s.deployed, task)
 			}
 			return true
 		}
@@ -161,11 +163,11 @@ func (s *site) work(st *run.State) bool {
 	return false
 }
 
-// task returns a task as it was published.
-func (s *site) task(runID, id string) *events.Task {
+// publishedTask returns a task as it was published.
+func (s *deployHarness) publishedTask(runID, id string) *events.Task {
 	if s.tasks[id] == nil {
 		var list events.Records
-		s.asks(s.t, events.VerbRecords, events.GetRun{Run: runID}, &list)
+		s.mustRequest(s.t, events.VerbRecords, events.GetRun{Run: runID}, &list)
 		for _, stored := range list.Records {
 			r, err := record.Decode(stored.Record)
 			if err != nil {
@@ -179,7 +181,7 @@ func (s *site) task(runID, id string) *events.Task {
 	return s.tasks[id]
 }
 
-func (s *site) asWorker(task *events.Task, verb string, req any) events.Answer {
+func (s *deployHarness) requestAsWorker(task *events.Task, verb string, req any) events.Answer {
 	s.t.Helper()
 	body, _ := json.Marshal(req)
 	a := s.svc.Handle(s.t.Context(), service.Principal{Kind: "worker", Name: "w", Pool: task.Pool, Via: "bus"}, verb, body)
@@ -189,23 +191,23 @@ func (s *site) asWorker(task *events.Task, verb string, req any) events.Answer {
 	return a
 }
 
-func (s *site) resultOf(task *events.Task) events.Result {
-	if s.result != nil {
-		if r := s.result(task); r != nil {
+func (s *deployHarness) resultOf(task *events.Task) events.Result {
+	if s.overrideResult != nil {
+		if r := s.overrideResult(task); r != nil {
 			return *r
 		}
 	}
 	r := events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"exitCode": 0}}
 	switch task.Kind {
 	case "build":
-		return s.build(task)
+		return s.buildResult(task)
 	case "deploy":
 		artifact := task.With["artifact"]
 		if task.With["action"] != nil {
 			artifact = ""
 		}
 		previous := ""
-		for _, t := range s.done {
+		for _, t := range s.deployed {
 			if t.Environment.Name == task.Environment.Name && t.Run != task.Run && (t.With["weight"] == nil || t.With["weight"] == 100.0 || t.With["undo"] != nil) {
 				previous = t.With["artifact"].(string)
 			}
@@ -215,17 +217,17 @@ func (s *site) resultOf(task *events.Task) events.Result {
 	return r
 }
 
-// build reports what the build worker reports for a commit.
-func (s *site) build(task *events.Task) events.Result {
+// buildResult returns what the build worker would report for a commit.
+func (s *deployHarness) buildResult(task *events.Task) events.Result {
 	commit := task.With["commit"].(string)
-	repository, n := s.version(commit)
+	repository, n := s.parseVersion(commit)
 	ancestry := events.CommitAncestry{Depth: n, Behind: map[string]int{}, Ahead: map[string]int{}}
 	for i := n - 1; i > 0; i-- {
-		ancestry.Ancestors += s.commit(fmt.Sprintf("%s/v%d", repository, i))[:events.AncestorDigits]
+		ancestry.Ancestors += s.commitOf(fmt.Sprintf("%s/v%d", repository, i))[:events.AncestorDigits]
 	}
 	running, _ := task.With["running"].([]any)
 	for _, other := range running {
-		if _, m := s.version(other.(string)); m > n {
+		if _, m := s.parseVersion(other.(string)); m > n {
 			ancestry.Behind[other.(string)] = m - n
 		} else if m > 0 && m < n {
 			ancestry.Ahead[other.(string)] = n - m
@@ -233,45 +235,47 @@ func (s *site) build(task *events.Task) events.Result {
 	}
 	name, _ := task.With["artifact"].(string)
 	return events.Result{Outcome: events.Succeeded,
-		Outputs: map[string]any{"digest": s.digest(s.names[commit] + name), "size": 1, "durationMs": 1, "name": "app", "commit": commit, "sbom": "", "sbomComponents": 0},
+		Outputs: map[string]any{"digest": s.digestOf(s.versionByID[commit] + name), "size": 1, "durationMs": 1, "name": "app", "commit": commit, "sbom": "", "sbomComponents": 0},
 		Facts:   map[string]any{"commit": commit, "branch": "main", "tag": "", "authors": []string{"dev@shop.example"}, events.FactAncestry: ancestry}}
 }
 
-// qualified adds the repository shop to a version that names none.
-func qualified(version string) string {
+// qualifyVersion adds the repository shop to a version that names none.
+func qualifyVersion(version string) string {
 	if strings.Contains(version, "/") {
 		return version
 	}
 	return "shop/" + version
 }
 
-func (s *site) commit(version string) string {
-	commit := fmt.Sprintf("%x", sha256.Sum256([]byte("commit "+qualified(version))))[:40]
-	s.names[commit] = qualified(version)
+func (s *deployHarness) commitOf(version string) string {
+	commit := fmt.Sprintf("%x", sha256.Sum256([]byte("commit "+qualifyVersion(version))))[:40]
+	s.versionByID[commit] = qualifyVersion(version)
 	return commit
 }
 
-func (s *site) digest(version string) string {
-	digest := fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(qualified(version))))
-	s.names[digest] = qualified(version)
+func (s *deployHarness) digestOf(version string) string {
+	digest := fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(qualifyVersion(version))))
+	s.versionByID[digest] = qualifyVersion(version)
 	return digest
 }
 
-// version returns the repository and number of a commit or digest.
-func (s *site) version(id string) (repository string, n int) {
-	repository, number, _ := strings.Cut(s.names[id], "/v")
+// parseVersion returns the repository and version number of a commit or digest.
+func (s *deployHarness) parseVersion(id string) (repository string, n int) {
+	repository, number, _ := strings.Cut(s.versionByID[id], "/v")
 	n, _ = strconv.Atoi(number)
 	return repository, n
 }
 
-func (s *site) short(id any) string { return strings.TrimPrefix(s.names[id.(string)], "shop/") }
+func (s *deployHarness) versionName(id any) string {
+	return strings.TrimPrefix(s.versionByID[id.(string)], "shop/")
+}
 
-func (s *site) id() string {
+func (s *deployHarness) nextRequestID() string {
 	s.requests++
 	return fmt.Sprint("request-", s.requests)
 }
 
-func (s *site) decode(a events.Answer, into any) {
+func (s *deployHarness) decodeResult(a events.Answer, into any) {
 	s.t.Helper()
 	if into != nil && len(a.Result) > 0 {
 		if err := json.Unmarshal(a.Result, into); err != nil {
@@ -280,64 +284,66 @@ func (s *site) decode(a events.Answer, into any) {
 	}
 }
 
-// try sends a request as a user and settles.
-func (s *site) try(user, verb string, req, result any) events.Answer {
+// tryRequest sends a request as a user and waits until the engine is idle.
+func (s *deployHarness) tryRequest(user, verb string, req, result any) events.Answer {
 	s.t.Helper()
-	a := s.as(s.t, user, verb, req)
-	s.decode(a, result)
-	s.settle()
+	a := s.requestAs(s.t, user, verb, req)
+	s.decodeResult(a, result)
+	s.runUntilIdle()
 	return a
 }
 
-// do is try for a request that must succeed.
-func (s *site) do(user, verb string, req, result any) {
+// mustSucceed is tryRequest for a request that must succeed.
+func (s *deployHarness) mustSucceed(user, verb string, req, result any) {
 	s.t.Helper()
-	if a := s.try(user, verb, req, result); a.Status != events.StatusApplied {
+	if a := s.tryRequest(user, verb, req, result); a.Status != events.StatusApplied {
 		s.t.Fatalf("%s by %s: %+v", verb, user, a)
 	}
 }
 
-// rejects checks that a request fails with a code and a reason that contains some text.
-func (s *site) rejects(user, verb string, req any, code, text string) {
+// wantRejected checks that a request fails with a code and a reason that contains
+// text.
+func (s *deployHarness) wantRejected(user, verb string, req any, code, text string) {
 	s.t.Helper()
-	if a := s.try(user, verb, req, nil); a.Code != code || !strings.Contains(a.Reason, text) {
+	if a := s.tryRequest(user, verb, req, nil); a.Code != code || !strings.Contains(a.Reason, text) {
 		s.t.Errorf("%s by %s: got %s %s %q, want %s with %q", verb, user, a.Status, a.Code, a.Reason, code, text)
 	}
 }
 
-func (s *site) apply(definitions ...string) {
+func (s *deployHarness) apply(definitions ...string) {
 	s.t.Helper()
 	var applied events.Applied
-	s.asks(s.t, events.VerbApply, events.Apply{ID: s.id(), Files: []events.SourceFile{{Name: "definitions.yaml", Content: strings.Join(definitions, "\n---\n")}}}, &applied)
+	s.mustRequest(s.t, events.VerbApply, events.Apply{ID: s.nextRequestID(), Files: []events.SourceFile{{Name: "definitions.yaml", Content: strings.Join(definitions, "\n---\n")}}}, &applied)
 	if slices.ContainsFunc(applied.Definitions, func(d events.Definition) bool { return d.Change == "refused" }) {
 		s.t.Fatalf("cannot apply the definitions:\n%s", applied.Text)
 	}
 }
 
-// release starts a run by hand. inputs are pairs of names and values.
-func (s *site) release(workflow, version string, inputs ...string) string {
+// startRelease starts a run manually. inputs alternates names and values.
+func (s *deployHarness) startRelease(workflow, version string, inputs ...string) string {
 	s.t.Helper()
-	req := events.StartRun{ID: s.id(), Workflow: workflow, Inputs: map[string]any{"commit": s.commit(version)}}
+	req := events.StartRun{ID: s.nextRequestID(), Workflow: workflow, Inputs: map[string]any{"commit": s.commitOf(version)}}
 	for pair := range slices.Chunk(inputs, 2) {
 		req.Inputs[pair[0]] = pair[1]
 	}
 	var view events.RunView
-	s.do("dev", events.VerbStart, req, &view)
+	s.mustSucceed("dev", events.VerbStart, req, &view)
 	return view.ID
 }
 
-// merge publishes an event that starts a workflow, and returns the new run, if there is one.
-func (s *site) merge(workflow, version string, at time.Time) string {
+// publishMerge publishes an event that triggers a workflow, and returns the new run,
+// if there is one.
+func (s *deployHarness) publishMerge(workflow, version string, at time.Time) string {
 	s.t.Helper()
-	id := s.id()
-	data, _ := json.Marshal(map[string]string{"commit": s.commit(version), "artifact": s.digest(version)})
+	id := s.nextRequestID()
+	data, _ := json.Marshal(map[string]string{"commit": s.commitOf(version), "artifact": s.digestOf(version)})
 	s.mu.Lock()
-	before := s.events
+	before := s.recordedEvents
 	s.mu.Unlock()
-	s.asks(s.t, events.VerbPublish, events.Event{ID: id, Source: "/git", Type: "example.merged." + workflow, Time: at, DataContentType: "application/json", Data: data}, nil)
-	s.await("the event", func() bool { return s.events > before })
-	s.settle()
-	for _, st := range s.runs() {
+	s.mustRequest(s.t, events.VerbPublish, events.Event{ID: id, Source: "/git", Type: "example.merged." + workflow, Time: at, DataContentType: "application/json", Data: data}, nil)
+	s.await("the event", func() bool { return s.recordedEvents > before })
+	s.runUntilIdle()
+	for _, st := range s.runStates() {
 		if st.Cause != nil && st.Cause.ID == id && st.Parent == nil {
 			return st.ID
 		}
@@ -345,58 +351,58 @@ func (s *site) merge(workflow, version string, at time.Time) string {
 	return ""
 }
 
-func (s *site) runs() map[string]*run.State {
+func (s *deployHarness) runStates() map[string]*run.State {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.states)
 }
 
-func (s *site) state(id string) *run.State { return s.runs()[id] }
+func (s *deployHarness) runState(id string) *run.State { return s.runStates()[id] }
 
-func (s *site) approve(user, id string) {
+func (s *deployHarness) approve(user, id string) {
 	s.t.Helper()
-	open := s.state(id).Open
+	open := s.runState(id).Open
 	if open == nil {
-		s.t.Fatalf("run %s waits for no approval: %s", id, s.why(id).Short)
+		s.t.Fatalf("run %s waits for no approval: %s", id, s.explainRun(id).Short)
 	}
-	s.do(user, events.VerbDecide, events.Decide{ID: s.id(), Run: id, Decision: events.Approve, Content: open.Content}, nil)
+	s.mustSucceed(user, events.VerbDecide, events.Decide{ID: s.nextRequestID(), Run: id, Decision: events.Approve, Content: open.Content}, nil)
 }
 
-func (s *site) rollBack(user string, req events.RollbackEnvironment) (started events.Redeployment) {
+func (s *deployHarness) rollBack(user string, req events.RollbackEnvironment) (started events.Redeployment) {
 	s.t.Helper()
-	req.ID = s.id()
-	s.do(user, events.VerbEnvRollback, req, &started)
+	req.ID = s.nextRequestID()
+	s.mustSucceed(user, events.VerbEnvRollback, req, &started)
 	return started
 }
 
-func (s *site) restart(user, environment string) (started events.Redeployment) {
+func (s *deployHarness) restart(user, environment string) (started events.Redeployment) {
 	s.t.Helper()
-	s.do(user, events.VerbEnvRestart, events.RestartEnvironment{ID: s.id(), Environment: environment}, &started)
+	s.mustSucceed(user, events.VerbEnvRestart, events.RestartEnvironment{ID: s.nextRequestID(), Environment: environment}, &started)
 	return started
 }
 
-func (s *site) why(id string) (view events.WhyView) {
+func (s *deployHarness) explainRun(id string) (view events.WhyView) {
 	s.t.Helper()
-	s.asks(s.t, events.VerbWhy, events.GetRun{Run: id}, &view)
+	s.mustRequest(s.t, events.VerbWhy, events.GetRun{Run: id}, &view)
 	return view
 }
 
-func (s *site) history(environment string, all bool) []events.DeploymentView {
+func (s *deployHarness) history(environment string, all bool) []events.DeploymentView {
 	s.t.Helper()
 	var h events.History
-	s.asks(s.t, events.VerbEnvHistory, events.ReadHistory{Environment: environment, Limit: 1000, All: all}, &h)
+	s.mustRequest(s.t, events.VerbEnvHistory, events.ReadHistory{Environment: environment, Limit: 1000, All: all}, &h)
 	return h.Deployments
 }
 
 // wantDeployed checks what an environment's target was told to do, such as "v1 v2@10 undo:v1".
-func (s *site) wantDeployed(environment, want string) {
+func (s *deployHarness) wantDeployed(environment, want string) {
 	s.t.Helper()
 	var got []string
-	for _, t := range s.done {
+	for _, t := range s.deployed {
 		if t.Environment.Name != environment {
 			continue
 		}
-		text := s.short(t.With["artifact"])
+		text := s.versionName(t.With["artifact"])
 		switch {
 		case t.With["action"] != nil:
 			text = "stop"
@@ -413,11 +419,11 @@ func (s *site) wantDeployed(environment, want string) {
 }
 
 // wantHistory checks the whole history, oldest first, such as "v1:replaced v2:live".
-func (s *site) wantHistory(environment, want string) {
+func (s *deployHarness) wantHistory(environment, want string) {
 	s.t.Helper()
 	var got []string
 	for _, d := range slices.Backward(s.history(environment, true)) {
-		got = append(got, s.short(d.Artifact)+":"+d.Status)
+		got = append(got, s.versionName(d.Artifact)+":"+d.Status)
 	}
 	if strings.Join(got, " ") != want {
 		s.t.Errorf("the history of %s is %q, want %q", environment, strings.Join(got, " "), want)
@@ -425,9 +431,9 @@ func (s *site) wantHistory(environment, want string) {
 }
 
 // wantRun checks a run's outcome, "" while it is active, and that why contains some text.
-func (s *site) wantRun(id, outcome, text string) {
+func (s *deployHarness) wantRun(id, outcome, text string) {
 	s.t.Helper()
-	why := s.why(id)
+	why := s.explainRun(id)
 	said := why.Short + "\n" + strings.Join(why.Ended, "\n")
 	if why.Run.Outcome != outcome || !strings.Contains(said, text) {
 		s.t.Errorf("run %s has the outcome %q and says %q, want %q and %q", id, why.Run.Outcome, said, outcome, text)
@@ -435,10 +441,10 @@ func (s *site) wantRun(id, outcome, text string) {
 }
 
 // verifyRecords replays every record of the installation.
-func (s *site) verifyRecords() {
+func (s *deployHarness) verifyRecords() {
 	s.t.Helper()
 	var report events.AuditReport
-	s.asks(s.t, events.VerbAuditVerify, events.VerifyAudit{All: true, ID: s.id(), Wait: 60_000}, &report)
+	s.mustRequest(s.t, events.VerbAuditVerify, events.VerifyAudit{All: true, ID: s.nextRequestID(), Wait: 60_000}, &report)
 	if !report.OK || report.OtherCore > 0 {
 		s.t.Errorf("the records do not verify: %+v", report)
 	}
@@ -484,6 +490,6 @@ func commandState(name, environment, next string) string {
 	return fmt.Sprintf("%s: {task: command, environment: %s, with: {run: [%[1]s]}, next: %[3]s, onFail: stopped}", name, environment, next)
 }
 
-func failure(code string) *events.Result {
+func failedResult(code string) *events.Result {
 	return &events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: code, Message: "it broke"}}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const talking = `apiVersion: penstock/v1
+const emitAndReplyYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: asks}
 spec:
@@ -29,21 +29,21 @@ spec:
     done: {final: succeeded}
 `
 
-// One workflow sends an event, another one is started by it and answers, and
-// subscribers and the record see both.
-func TestWorkflowsTalkByEvents(t *testing.T) {
+// One workflow emits an event that starts another, which replies. Both events reach
+// subscribers and the records.
+func TestEmit_TriggersOtherWorkflow(t *testing.T) {
 	t.Parallel()
-	m := alone(t)
+	m := startStandalone(t)
 	var done events.Applied
-	m.asks(t, events.VerbApply, events.Apply{ID: "a", Files: []events.SourceFile{{Name: "d.yaml", Content: talking}}}, &done)
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "a", Files: []events.SourceFile{{Name: "d.yaml", Content: emitAndReplyYAML}}}, &done)
 	if len(done.Problems) > 0 {
 		t.Fatal(done.Text)
 	}
 	var asks events.RunView
-	m.asks(t, events.VerbStart, events.StartRun{ID: "s", Workflow: "asks"}, &asks)
+	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "s", Workflow: "asks"}, &asks)
 	history := func(run string) (types []string, sent *events.Happening) {
 		var page events.EventPage
-		m.asks(t, events.VerbEvents, events.ReadEvents{Run: run, Whole: true}, &page)
+		m.mustRequest(t, events.VerbEvents, events.ReadEvents{Run: run, Whole: true}, &page)
 		for i := range page.Events {
 			h, err := events.DecodeHappening(&page.Events[i])
 			if err != nil {
@@ -55,7 +55,7 @@ func TestWorkflowsTalkByEvents(t *testing.T) {
 		}
 		return types, sent
 	}
-	soon(t, "the answer has come", func() bool {
+	eventually(t, "the answer has come", func() bool {
 		types, _ := history(asks.ID)
 		return slices.Contains(types, "run.finished")
 	})
@@ -64,9 +64,9 @@ func TestWorkflowsTalkByEvents(t *testing.T) {
 		t.Errorf("subscribers see %+v", sent)
 	}
 	n := 0
-	soon(t, "subscribers hear that the event matched", func() bool {
+	eventually(t, "subscribers hear that the event matched", func() bool {
 		var page events.EventPage
-		m.asks(t, events.VerbEvents, events.ReadEvents{After: 1, Types: []string{"event.matched"}}, &page)
+		m.mustRequest(t, events.VerbEvents, events.ReadEvents{After: 1, Types: []string{"event.matched"}}, &page)
 		for i := range page.Events {
 			if h, err := events.DecodeHappening(&page.Events[i]); err == nil && h.Cause.ID == sent.Cause.ID {
 				n++

@@ -1,12 +1,11 @@
-// Package engine is Penstock's engine: embed it with New and Run, or start it
-// with penstock server.
+// Package engine is Penstock's engine: embed it with New and Run, or start it with
+// penstock server.
 //
-// It is the imperative shell around the pure core (engine/run, engine/env):
-// it connects to NATS, or starts a server in this process; takes its
-// partitions over; reads incoming events; answers requests on the bus and
-// over HTTP; publishes tasks and events; and stores every transition as one
-// record before anybody hears of it. What decides anything is in the core;
-// what is stored is in engine/record.
+// It is the imperative shell around the pure core (engine/run, engine/env). It
+// connects to NATS or starts an embedded server, takes over its partitions, reads
+// incoming events, serves requests on the bus and over HTTP, and publishes tasks and
+// events. Every transition is stored as one record before it becomes visible. All
+// decisions are made in the core; the stored formats are in engine/record.
 package engine
 
 import (
@@ -56,144 +55,142 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Options say what to run. The zero value of a field is its default.
+// Options configures an Engine. A zero field means its default.
 type Options struct {
-	// Dir is the data directory: credentials, keys and, with the embedded
-	// server, everything that is stored. Required.
+	// Dir is the data directory. It holds credentials, keys and, with the embedded
+	// server, all stored data. Required.
 	Dir string
-	// Listen is where the embedded NATS server listens; 127.0.0.1:4222. Port 0
-	// takes a free one, and the same one again at the next start if it can.
+	// Listen is the address of the embedded NATS server. The default is 127.0.0.1:4222.
+	// Port 0 picks a free port and reuses it on the next start if possible.
 	Listen string
-	// HTTP is where the HTTP API listens; DefaultHTTP. Port 0 takes a free one
-	// likewise, "none" keeps it from listening.
+	// HTTP is the address of the HTTP API. The default is DefaultHTTP. Port 0 works as
+	// in Listen, and "none" disables the API.
 	HTTP string
-	// URL is what others reach the HTTP API by, where it is not the address at
-	// which it listens: behind a proxy, in a container. It is told to people
-	// and stands in credentials.
+	// URL is the external URL of the HTTP API if it differs from the listen address,
+	// such as behind a proxy or in a container. It is shown to users and written to
+	// credentials.
 	URL string
-	// OIDC is the OpenID provider by which people sign in to the web console.
+	// OIDC is the OpenID provider for signing in to the web console.
 	OIDC OIDC
-	// NATS is what others reach the NATS server by, where it is not the address
-	// at which it listens. It stands in credentials.
+	// NATS is the external URL of the NATS server if it differs from the listen address.
+	// It is written to credentials.
 	NATS string
-	// TLSCert and TLSKey are files with the certificate of the HTTP API and the
-	// embedded NATS server, and its key. They are read again when they change.
-	// TLSCA is a file with the CA behind it, for credentials, where it is not one
-	// that systems trust by themselves.
+	// TLSCert and TLSKey are the certificate and key files for the HTTP API and the
+	// embedded NATS server. They are reloaded when they change. TLSCA is the file of the
+	// issuing CA, which is written to credentials; set it if systems do not trust that
+	// CA by default.
 	TLSCert, TLSKey, TLSCA string
-	// Sync is "always" (the default: an answer means on disk) or "lazy".
+	// Sync is "always" (the default: data is on disk before the response) or "lazy".
 	Sync string
 	// MaxStore is how many bytes the embedded server may store.
 	MaxStore int64
-	// KeepRecords is how long the records of a run stay in the store after it
-	// has ended; 24h. The audit log has them for ever, and they are read from
-	// there. For ever when negative.
+	// KeepRecords is how long the records of a finished run stay in the store. The
+	// default is 24h, and a negative value keeps them forever. After that they are read
+	// from the audit log, which never deletes them.
 	KeepRecords time.Duration
-	// External, Creds and Context say which NATS server to use instead of the
-	// embedded one, and how to log in there: External is a URL or the path of a
-	// file, Creds a folder of credentials files, Context a name of contexts of
-	// the nats client. Environment variables of that client fill in the rest.
+	// External, Creds and Context select an external NATS server instead of the embedded
+	// one, and how to log in to it. External is a URL or a file path, Creds is a
+	// directory of credentials files, and Context is the name of the nats CLI contexts.
+	// The environment variables of that CLI supply the rest.
 	External, Creds, Context string
-	// Replicas of every stream. When 0 they are as many as there are already,
-	// else 3 on a cluster of three servers, else 1.
+	// Replicas is the number of replicas of every stream. If it is 0, existing streams
+	// keep their count, and new ones get 3 on a three-server cluster and 1 otherwise.
 	Replicas int
-	// Strict refuses an external server that could lose what it has acknowledged.
+	// Strict rejects an external server that could lose acknowledged writes.
 	Strict bool
-	// Workflows are folders of definitions, or branches of Git repositories
-	// (git+https://host/repository#branch:path), that are put in force and watched.
+	// Workflows lists the sources of definitions to apply and watch: directories, or
+	// branches of Git repositories (git+https://host/repository#branch:path).
 	Workflows []string
-	// Owned gives a new installation an owner from the beginning, so that people
-	// read and bring only what Roles allow them; see docs/permissions.md. A server
-	// that is started by the command has one.
+	// Owned gives a new installation an owner from the start, so that users can read and
+	// apply only what Roles allow; see docs/permissions.md. penstock server sets it.
 	Owned bool
-	// WorkflowsPoll is how often Git repositories are asked for something new; 1m.
+	// WorkflowsPoll is how often Git repositories are polled. The default is 1m.
 	WorkflowsPoll time.Duration
-	// WebhookSecret signs webhooks of Git servers, upon which these repositories
-	// are asked at once. Without one no such webhook is taken.
+	// WebhookSecret verifies push webhooks from Git servers, which trigger an immediate
+	// poll. If it is empty, these webhooks are rejected.
 	WebhookSecret string
-	// Heartbeat and HeartbeatTimeout say how often workers report, and when
-	// one that does not is lost.
+	// Heartbeat is how often workers report. HeartbeatTimeout is how long a worker may
+	// be silent before it counts as lost.
 	Heartbeat, HeartbeatTimeout time.Duration
-	Instance                    string // name of this engine; host and process when empty
+	Instance                    string // name of this engine; defaults to the host name and process ID
 	Version                     string
 	Log                         *slog.Logger
 }
 
-// OIDC says which OpenID provider proves who people are.
+// OIDC configures the OpenID provider that authenticates users.
 type OIDC = console.OIDC
 
-// DefaultHTTP is where the HTTP API listens.
+// DefaultHTTP is the default listen address of the HTTP API.
 const DefaultHTTP = "127.0.0.1:8420"
 
-// Engine is an engine. Make it with New; Run runs it once.
+// Engine is a Penstock engine. Create it with New and call Run once.
 type Engine struct {
-	o     Options
-	ready chan struct{}
-	once  sync.Once
+	o         Options
+	ready     chan struct{}
+	readyOnce sync.Once
 
-	broker  *broker.Broker
-	js      jetStreams
-	kv      jetstream.KeyValue // definitions, and the router's mark
-	log     journal.Journal
-	audit   *audit.Stream
-	notes   *audit.Notes
-	secrets *secrets.Store
-	conns   *connect.Store
-	tracer  *tracing.Tracer    // nil where no traces are sent
-	mirrors jetstream.KeyValue // what forges and chats were shown
-	defs    *definitions.Store
-	index   *index.Index
-	flags   *flags.Flags
-	tail    *follower // of the log, for the index; nil where the owner tells it
-	owner   *partition.Owner
-	peers   *cluster.Peers
-	keeper  cluster.Keeper
-	svc     *service.Service
-	sources *sources.Sources
-	watch   string // the name of watching them, which only one of the engines with the same sources does
-	key     ed25519.PrivateKey
-	http    net.Listener
-	tls     *tls.Config       // of the listeners; nil without
-	info    events.ServerInfo // as it was at the start
-	work    *cluster.Work     // of this engine alone
+	broker           *broker.Broker
+	js               jetStreams
+	kv               jetstream.KeyValue // definitions and the event router's position
+	log              journal.Journal
+	audit            *audit.Stream
+	auditNotes       *audit.Notes
+	secrets          *secrets.Store
+	connections      *connect.Store
+	tracer           *tracing.Tracer    // nil if tracing is disabled
+	mirrorState      jetstream.KeyValue // what was published to Git providers and chats
+	defs             *definitions.Store
+	index            *index.Index
+	flags            *flags.Flags
+	logFollower      *logFollower // feeds the index from the log; nil if the partition owner feeds it directly
+	owner            *partition.Owner
+	peers            *cluster.Peers
+	membership       cluster.Keeper
+	svc              *service.Service
+	sources          *sources.Sources
+	sourcesSingleton string // name of the singleton job that watches sources, shared by engines with the same sources
+	taskKey          ed25519.PrivateKey
+	httpListener     net.Listener
+	tlsConfig        *tls.Config       // nil without TLS
+	info             events.ServerInfo // snapshot taken at startup
+	singletons       *cluster.Work     // jobs that only one engine in a cluster runs
 
-	fail        func(error)   // ends the engine
-	begun       chan struct{} // closed when definitions were looked for once
-	looked      sync.Once
-	scheduling  atomic.Bool   // this engine keeps the schedules
-	unconnected atomic.Value  // string: which connection has failed for long, and why
-	differ      sync.Map      // partition → a problem that the verification found and that stops nothing
-	again       chan struct{} // they are to be set again
-	channels    chan struct{} // definitions have changed: channels may be about other runs
+	stopWithError     func(error)   // makes Run return
+	sourcesLoaded     chan struct{} // closed after the first attempt to load definitions
+	sourcesLoadedOnce sync.Once
+	ownsSchedules     atomic.Bool   // this engine runs the schedules job
+	connectionFailure atomic.Value  // string: which connection has been failing for long, and why
+	replayMismatches  sync.Map      // partition ID → a non-fatal problem that verification found
+	resyncSchedules   chan struct{} // signals that the schedules must be synced again
+	channelsChanged   chan struct{} // signals that definitions changed, and with them perhaps the channels' subscriptions
 
-	consumers  sync.Map       // task kinds whose consumer was made since the start
-	tasks, out *journal.Relay // what is published to
-	tally      *tally
-	patience   patience
+	createdConsumers      sync.Map       // task kinds whose consumer was created since startup
+	taskRelay, eventRelay *journal.Relay // publishers of tasks and outgoing events
+	counters              *eventCounters
+	waitStats             waitStats
 
-	observe func(partition.Entry) // for Bench; may be nil
+	onEntry func(partition.Entry) // for Bench; may be nil
 
-	// The clocks, for tests; those of the machine when nil.
-	wall func() time.Time
-	mono func() time.Duration
+	// Clock overrides for tests; nil means the system clock.
+	wallClock      func() time.Time
+	monotonicClock func() time.Duration
 
-	// logged gives the log to use in place of the one that was opened, for
-	// tests; nil takes it as it is.
-	logged func(journal.Journal) journal.Journal
+	// wrapJournal lets tests wrap the journal after it is opened. It may be nil.
+	wrapJournal func(journal.Journal) journal.Journal
 }
 
-// heartbeat is how often workers report. A worker goes on for 10 s after the
-// last report that was answered, and others need 6 to 7 s to take over the
-// runs of an engine that died, so the last answer must not be old by then.
-const heartbeat = 2 * time.Second
+// defaultHeartbeat is how often workers report by default. A worker continues for
+// 10s after its last acknowledged report, and other engines need 6 to 7s to take
+// over from a dead one, so the last acknowledgment must be recent.
+const defaultHeartbeat = 2 * time.Second
 
-// New checks options; it starts nothing.
+// New validates the options and returns an Engine. It starts nothing.
 func New(o Options) (*Engine, error) {
 	if o.Dir == "" {
 		return nil, errors.New("engine: a data directory is needed")
 	}
 	o.HTTP = cmp.Or(o.HTTP, DefaultHTTP)
-	o.Heartbeat = cmp.Or(o.Heartbeat, heartbeat)
+	o.Heartbeat = cmp.Or(o.Heartbeat, defaultHeartbeat)
 	o.HeartbeatTimeout = cmp.Or(o.HeartbeatTimeout, run.HeartbeatTimeout)
 	if o.HeartbeatTimeout < 2*o.Heartbeat {
 		return nil, fmt.Errorf("engine: the heartbeat timeout %v must be at least twice the heartbeat %v", o.HeartbeatTimeout, o.Heartbeat)
@@ -219,12 +216,12 @@ func New(o Options) (*Engine, error) {
 		o.Instance = fmt.Sprintf("%s-%d", cmp.Or(host, "engine"), os.Getpid())
 	}
 	o.Version = o.version()
-	return &Engine{o: o, tally: newTally(), ready: make(chan struct{}), begun: make(chan struct{}), again: make(chan struct{}, 1), channels: make(chan struct{}, 1)}, nil
+	return &Engine{o: o, counters: newEventCounters(), ready: make(chan struct{}), sourcesLoaded: make(chan struct{}), resyncSchedules: make(chan struct{}, 1), channelsChanged: make(chan struct{}, 1)}, nil
 }
 
 func (o Options) version() string { return cmp.Or(o.Version, Version()) }
 
-// Version is the version of this program, from its build.
+// Version returns the version of this program from its build information.
 func Version() string {
 	if bi, ok := debug.ReadBuildInfo(); ok && bi.Main.Version != "" {
 		return bi.Main.Version
@@ -232,20 +229,22 @@ func Version() string {
 	return "(devel)"
 }
 
-// Ready is closed when the engine answers.
+// Ready returns a channel that is closed when the engine serves requests.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
-// Info tells where it listens and what it holds; complete once Ready is closed.
+// Info returns the engine's addresses and status. It is complete once Ready is
+// closed.
 func (e *Engine) Info() events.ServerInfo {
 	select {
 	case <-e.ready:
-		return e.describe(context.Background())
+		return e.serverInfo(context.Background())
 	default:
 		return e.info
 	}
 }
 
-// Run runs until ctx ends, which is a clean stop and no error.
+// Run runs the engine until ctx is done, and then returns nil after a clean
+// shutdown.
 func (e *Engine) Run(ctx context.Context) error {
 	if err := e.open(ctx); err != nil {
 		e.close()
@@ -256,10 +255,10 @@ func (e *Engine) Run(ctx context.Context) error {
 	return err
 }
 
-// open starts everything up to the point where the engine can answer.
+// open initializes everything that the engine needs to serve requests.
 func (e *Engine) open(ctx context.Context) (err error) {
-	before, web := lastAddresses(e.o.Dir)
-	e.o.Listen, e.o.HTTP = samePort(e.o.Listen, before), samePort(e.o.HTTP, web)
+	before, web := previousAddresses(e.o.Dir)
+	e.o.Listen, e.o.HTTP = reusePreviousPort(e.o.Listen, before), reusePreviousPort(e.o.HTTP, web)
 	o := e.o
 	if e.broker, err = openBroker(ctx, o); err != nil {
 		return err
@@ -267,10 +266,10 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if err := e.broker.EnsureStreams(ctx); err != nil {
 		return err
 	}
-	if e.key, err = taskKey(o.Dir); err != nil {
+	if e.taskKey, err = loadOrCreateTaskKey(o.Dir); err != nil {
 		return err
 	}
-	if e.js, err = accounts(e.broker); err != nil {
+	if e.js, err = newJetStreams(e.broker); err != nil {
 		return err
 	}
 	if err := e.upgradeStore(ctx); err != nil {
@@ -279,41 +278,41 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if e.log, err = journal.Open(ctx, e.js.engine, journal.Options{Sync: o.Sync}); err != nil {
 		return err
 	}
-	if err := e.mendCheckpoints(ctx); err != nil {
+	if err := e.repairCheckpoints(ctx); err != nil {
 		return err
 	}
-	if e.logged != nil {
-		e.log = e.logged(e.log)
+	if e.wrapJournal != nil {
+		e.log = e.wrapJournal(e.log)
 	}
 	e.audit = audit.Open(e.js.engine)
-	e.notes = audit.NewNotes(e.audit, o.Instance, o.Log)
+	e.auditNotes = audit.NewNotes(e.audit, o.Instance, o.Log)
 	if e.secrets, err = secrets.Open(ctx, e.js.engine); err != nil {
 		return err
 	}
 	if e.kv, err = broker.Bucket(ctx, e.js.engine, events.BucketDefs); err != nil {
 		return err
 	}
-	if e.conns, err = connect.Open(ctx, e.kv, e.secrets); err != nil {
+	if e.connections, err = connect.Open(ctx, e.kv, e.secrets); err != nil {
 		return err
 	}
-	if e.mirrors, err = broker.Bucket(ctx, e.js.engine, events.BucketMirrors); err != nil {
+	if e.mirrorState, err = broker.Bucket(ctx, e.js.engine, events.BucketMirrors); err != nil {
 		return err
 	}
 	if e.defs, err = definitions.Open(ctx, e.kv, o.Log, o.Owned); err != nil {
 		return err
 	}
-	e.defs.Before(e.hear)
-	if err := e.listen(); err != nil {
+	e.defs.Before(e.updateLivePermissions)
+	if err := e.listenHTTP(); err != nil {
 		return err
 	}
-	if err := e.start(ctx); err != nil {
+	if err := e.initComponents(ctx); err != nil {
 		return err
 	}
 	return nil
 }
 
-// start makes what the engine is made of. It owns nothing yet.
-func (e *Engine) start(ctx context.Context) error {
+// initComponents creates the engine's components. The engine owns no partitions yet.
+func (e *Engine) initComponents(ctx context.Context) error {
 	var traces func(*record.Record) []string
 	if e.tracer = e.newTracer(); e.tracer != nil {
 		traces = e.tracer.Tasks
@@ -323,35 +322,35 @@ func (e *Engine) start(ctx context.Context) error {
 	}
 	e.index = index.New()
 	e.flags = flags.New(flags.Source{Definitions: e.defs.Current, Place: e.index.Environment, Changed: e.index.Flagged})
-	if e.wall == nil {
-		e.wall = time.Now
+	if e.wallClock == nil {
+		e.wallClock = time.Now
 	}
-	skew, err := serverSkew(ctx, e.js.engine, e.wall)
+	skew, err := measureServerSkew(ctx, e.js.engine, e.wallClock)
 	if err != nil {
 		return err
 	}
-	others := surroundings{e}
-	e.owner = partition.New(partition.Options{Journal: e.log, Tasks: e.tasks, Out: e.out, Key: e.key, Catalogs: e.defs, Instance: e.o.Instance, URL: e.o.URL,
-		Beat: e.o.Heartbeat, BeatOut: e.o.HeartbeatTimeout, Clock: partition.Clock{Wall: e.wall, Mono: e.mono, Skew: skew}, Log: e.o.Log,
-		Index: others, Versions: e.index, Workers: others, Audit: others, Send: e.send, Full: e.broker.Full,
-		Lost: e.lost, Traces: traces,
+	deps := partitionDeps{e}
+	e.owner = partition.New(partition.Options{Journal: e.log, Tasks: e.taskRelay, Out: e.eventRelay, Key: e.taskKey, Catalogs: e.defs, Instance: e.o.Instance, URL: e.o.URL,
+		Beat: e.o.Heartbeat, BeatOut: e.o.HeartbeatTimeout, Clock: partition.Clock{Wall: e.wallClock, Mono: e.monotonicClock, Skew: skew}, Log: e.o.Log,
+		Index: deps, Versions: e.index, Workers: deps, Audit: deps, Send: e.sendToOwner, Full: e.broker.Full,
+		Lost: e.onPartitionLost, Traces: traces,
 		Happened: func(rec *record.Record, ev record.Emitted) {
 			e.broker.Tell(ev.Data.Workflow)
-			e.happened(rec, ev)
+			e.countAndLogEvent(rec, ev)
 		}})
 	if err := e.ensureConsumers(ctx); err != nil {
 		return err
 	}
-	if err := e.share(ctx); err != nil {
+	if err := e.initCluster(ctx); err != nil {
 		return err
 	}
-	e.svc, err = service.New(service.Options{Owner: e.peers, Definitions: e.defs, Index: e.index, Flags: e.flags, Journal: e.log, Audit: e.audit, Notes: e.notes, Partitions: e.owner,
-		Broker: e.broker, Secrets: e.secrets, Connections: e.conns, Mirrors: e.mirrors, Tell: e.owner.Tell, Changed: e.applied, Info: e.describe, Hello: e.tellHello, CredentialsChanged: e.credentialsChanged, AcceptClock: e.acceptClocks, TimersHeld: e.timersHeld, OtherEpochs: e.otherEpochs, Key: e.key, Log: e.o.Log})
+	e.svc, err = service.New(service.Options{Owner: e.peers, Definitions: e.defs, Index: e.index, Flags: e.flags, Journal: e.log, Audit: e.audit, Notes: e.auditNotes, Partitions: e.owner,
+		Broker: e.broker, Secrets: e.secrets, Connections: e.connections, Mirrors: e.mirrorState, Tell: e.owner.Tell, Changed: e.propagateDefinitions, Info: e.serverInfo, Hello: e.broadcastWorkerHello, CredentialsChanged: e.propagateCredentialChange, AcceptClock: e.acceptAllClocks, TimersHeld: e.timerHoldReason, OtherEpochs: e.broadcastEpochRequest, Key: e.taskKey, Log: e.o.Log})
 	if err != nil {
 		return err
 	}
 	e.broker.SetClock(func() time.Time { return time.UnixMilli(e.owner.AtLatest()) })
-	e.sources, err = sources.New(sources.Options{Places: e.o.Workflows, Poll: e.o.WorkflowsPoll, Cache: filepath.Join(e.o.Dir, "git"), Alone: e.alone(),
+	e.sources, err = sources.New(sources.Options{Places: e.o.Workflows, Poll: e.o.WorkflowsPoll, Cache: filepath.Join(e.o.Dir, "git"), Alone: e.isStandalone(),
 		Service: e.svc, Store: e.defs, Log: e.o.Log})
 	if err != nil {
 		return err
@@ -360,8 +359,9 @@ func (e *Engine) start(ctx context.Context) error {
 	return e.listenToPeers()
 }
 
-// hear sees to it that users hear live what they may read, and nothing else.
-func (e *Engine) hear(cat *workflows.Catalog, owner string) {
+// updateLivePermissions restricts the live events that each user receives to those
+// that the user may read.
+func (e *Engine) updateLivePermissions(cat *workflows.Catalog, owner string) {
 	may := func(user string, groups []string) func(environment, workflow string) bool {
 		return cat.Reader(cat.RolesOf(user, groups...), owner == "").Event
 	}
@@ -370,10 +370,10 @@ func (e *Engine) hear(cat *workflows.Catalog, owner string) {
 	}
 }
 
-// jetStreams are the streams of each account.
+// jetStreams holds a JetStream context for each NATS account.
 type jetStreams struct{ engine, work, notify, ext jetstream.JetStream }
 
-func accounts(b *broker.Broker) (js jetStreams, err error) {
+func newJetStreams(b *broker.Broker) (js jetStreams, err error) {
 	for conn, dst := range map[*nats.Conn]*jetstream.JetStream{b.Engine: &js.engine, b.Work: &js.work, b.Notify: &js.notify, b.Ext: &js.ext} {
 		if *dst, err = jetstream.New(conn); err != nil {
 			return js, err
@@ -382,24 +382,24 @@ func accounts(b *broker.Broker) (js jetStreams, err error) {
 	return js, nil
 }
 
-// gatherEvents is how long many events wait for more. No run waits for them, and
-// the disk has fewer groups to sync.
-const gatherEvents = 20 * time.Millisecond
+// eventBatchDelay is how long outgoing events wait to be batched under load. No run
+// waits for them, and batching saves disk syncs.
+const eventBatchDelay = 20 * time.Millisecond
 
-// openPublishers opens those of tasks and events.
+// openPublishers opens the publishers of tasks and events.
 func (e *Engine) openPublishers(ctx context.Context) (err error) {
 	opts := journal.Options{Sync: e.o.Sync}
-	if e.tasks, err = journal.NewPublisher(ctx, e.js.work, events.StreamTasks, opts); err != nil {
+	if e.taskRelay, err = journal.NewPublisher(ctx, e.js.work, events.StreamTasks, opts); err != nil {
 		return err
 	}
-	opts.Gather = gatherEvents
-	e.out, err = journal.NewPublisher(ctx, e.js.notify, events.StreamOut, opts)
+	opts.Gather = eventBatchDelay
+	e.eventRelay, err = journal.NewPublisher(ctx, e.js.notify, events.StreamOut, opts)
 	return err
 }
 
-// setSchedules tells every schedule what the definitions in force say of it,
-// those that they do not have any more included.
-func (e *Engine) setSchedules(ctx context.Context) error {
+// syncSchedules updates every schedule from the active definitions, including
+// schedules that are no longer defined.
+func (e *Engine) syncSchedules(ctx context.Context) error {
 	ids := append(env.ScheduleIDs(e.defs.Current()), e.index.Schedules()...)
 	slices.Sort(ids)
 	var errs []error
@@ -412,45 +412,45 @@ func (e *Engine) setSchedules(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// ensureConsumers makes the consumers of all task kinds that there are, so
-// that workers can wait for the first task.
+// ensureConsumers creates a consumer for every task kind, so that workers can wait
+// for the first task.
 func (e *Engine) ensureConsumers(ctx context.Context) error {
 	for kind := range e.defs.Current().Kinds {
-		if _, made := e.consumers.Load(kind); made { // the server would write it to its disk again
+		if _, made := e.createdConsumers.Load(kind); made { // avoid a redundant disk write on the server
 			continue
 		}
 		if err := e.broker.EnsureTaskConsumer(ctx, events.DefaultPool, kind); err != nil {
 			return err
 		}
-		e.consumers.Store(kind, true)
+		e.createdConsumers.Store(kind, true)
 	}
 	return nil
 }
 
-// listen opens the HTTP listener and fills in what the engine says of itself.
-func (e *Engine) listen() (err error) {
+// listenHTTP opens the HTTP listener and fills in e.info.
+func (e *Engine) listenHTTP() (err error) {
 	e.info = events.ServerInfo{Version: e.o.Version, Instance: e.o.Instance, StartedAt: time.Now().UTC(), NATS: cmp.Or(e.o.NATS, e.broker.URL()),
-		Data: e.o.Dir, TaskKeys: []string{base64.StdEncoding.EncodeToString(e.key.Public().(ed25519.PublicKey))}}
-	if e.tls, err = e.o.serverTLS(); err != nil {
+		Data: e.o.Dir, TaskKeys: []string{base64.StdEncoding.EncodeToString(e.taskKey.Public().(ed25519.PublicKey))}}
+	if e.tlsConfig, err = e.o.serverTLS(); err != nil {
 		return err
 	}
 	if e.o.HTTP == "none" {
-		return e.checkNames(e.tls)
+		return e.checkCertHostnames(e.tlsConfig)
 	}
-	if e.http, err = net.Listen("tcp", e.o.HTTP); err != nil {
+	if e.httpListener, err = net.Listen("tcp", e.o.HTTP); err != nil {
 		return fmt.Errorf("the HTTP API cannot listen on %s: %w (choose another address with --http, or none)", e.o.HTTP, err)
 	}
 	scheme := "http://"
-	if e.tls != nil {
+	if e.tlsConfig != nil {
 		scheme = "https://"
 	}
-	e.info.HTTP = cmp.Or(e.o.URL, scheme+e.http.Addr().String())
-	return e.checkNames(e.tls)
+	e.info.HTTP = cmp.Or(e.o.URL, scheme+e.httpListener.Addr().String())
+	return e.checkCertHostnames(e.tlsConfig)
 }
 
-// serve answers until ctx ends or the engine cannot go on.
-func (e *Engine) serve(asked context.Context) error {
-	ctx, stop := context.WithCancelCause(asked)
+// serve serves requests until parent is done or a fatal error occurs.
+func (e *Engine) serve(parent context.Context) error {
+	ctx, stop := context.WithCancelCause(parent)
 	defer stop(nil)
 	var work sync.WaitGroup
 	fail := func(what string, err error) {
@@ -458,28 +458,28 @@ func (e *Engine) serve(asked context.Context) error {
 			stop(fmt.Errorf("%s: %w", what, err))
 		}
 	}
-	e.fail = stop
-	// What is held is given back before it ends, so it does not end with ctx.
-	holding, release := context.WithCancel(context.WithoutCancel(asked))
+	e.stopWithError = stop
+	// Partitions are handed over during shutdown, so their context must outlive ctx.
+	holding, release := context.WithCancel(context.WithoutCancel(parent))
 	defer release()
 	var held sync.WaitGroup
-	if e.tail != nil {
-		held.Go(func() { fail("the log", e.tail.run(holding)) })
-		work.Go(func() { e.defs.Follow(ctx, e.definitionsChanged) })
+	if e.logFollower != nil {
+		held.Go(func() { fail("the log", e.logFollower.run(holding)) })
+		work.Go(func() { e.defs.Follow(ctx, e.onDefinitionsChanged) })
 		work.Go(func() { e.sources.Compare(ctx) })
-		work.Go(func() { e.conns.Follow(ctx, e.o.Log) })
+		work.Go(func() { e.connections.Follow(ctx, e.o.Log) })
 	}
-	held.Go(func() { fail("partitions", e.keeper.Run(holding)) })
-	if e.settle(ctx) {
+	held.Go(func() { fail("partitions", e.membership.Run(holding)) })
+	if e.awaitStartup(ctx) {
 		listening := make(chan struct{})
 		work.Go(func() { fail("api on the bus", e.svc.Serve(ctx, func() { close(listening) })) })
-		work.Go(func() { e.broker.Watch(ctx, e.frozen) })
-		work.Go(func() { e.watchRecord(ctx) })
-		work.Go(func() { e.keepTasks(ctx) })
+		work.Go(func() { e.broker.Watch(ctx, e.reportFrozenStream) })
+		work.Go(func() { e.runBackgroundVerifier(ctx) })
+		work.Go(func() { e.runTaskRepublisher(ctx) })
 		work.Go(func() { e.watchHealth(ctx) })
 		work.Go(func() { e.watchWaits(ctx) })
-		work.Go(func() { e.keepSockets(ctx) })
-		if e.http != nil {
+		work.Go(func() { e.runSlackSockets(ctx) })
+		if e.httpListener != nil {
 			work.Go(func() { fail("http", e.serveHTTP(ctx)) })
 		}
 		if err := e.writeCredentials(); err != nil {
@@ -488,7 +488,7 @@ func (e *Engine) serve(asked context.Context) error {
 		select {
 		case <-listening:
 			if ctx.Err() == nil {
-				e.once.Do(func() { close(e.ready) })
+				e.readyOnce.Do(func() { close(e.ready) })
 			}
 		case <-ctx.Done():
 		}
@@ -501,21 +501,22 @@ func (e *Engine) serve(asked context.Context) error {
 		}
 	})
 	<-ctx.Done()
-	e.leave(release)
+	e.leaveCluster(release)
 	held.Wait()
 	work.Wait()
-	if cause := context.Cause(ctx); !errors.Is(cause, context.Cause(asked)) {
+	if cause := context.Cause(ctx); !errors.Is(cause, context.Cause(parent)) {
 		return cause
 	}
-	return nil // it was asked to, whatever for
+	return nil // a requested shutdown is not an error, whatever its cause
 }
 
-// ErrFrozen is why Run ends when a stream of the embedded server takes nothing
-// more. An engine that is started again takes what it can.
+// ErrFrozen is returned by Run when a stream of the embedded server stops accepting
+// writes. After a restart, the engine accepts whatever it can.
 var ErrFrozen = broker.ErrFrozen
 
-// frozen tells everybody of a stream that takes no writes, or does again.
-func (e *Engine) frozen(f broker.Frozen) {
+// reportFrozenStream logs and publishes that a stream has stopped or resumed
+// accepting writes.
+func (e *Engine) reportFrozenStream(f broker.Frozen) {
 	if f.Err == nil {
 		e.o.Log.Info("a stream accepts writes again", "stream", f.Stream)
 		e.svc.Emit(events.StoreRecovered, events.Happening{By: f.Stream})
@@ -525,40 +526,41 @@ func (e *Engine) frozen(f broker.Frozen) {
 	e.svc.Emit(events.StoreFrozen, events.Happening{By: f.Stream, Reason: f.Err.Error()})
 }
 
-// settleIn is how long an engine waits for its share before it answers.
-const settleIn = 15 * time.Second
+// partitionAssignTimeout is how long a starting engine waits for its partitions
+// before it serves requests.
+const partitionAssignTimeout = 15 * time.Second
 
-// settle waits until the engine holds what it is to hold at its start, and
-// until definitions were looked for where they are on this host: a folder that
-// cannot be read is an error. False when ctx ended first.
-func (e *Engine) settle(ctx context.Context) bool {
-	timeout := time.NewTimer(settleIn)
+// awaitStartup waits until the engine holds its initial partitions and, if it
+// watches the sources, has loaded the definitions once; an unreadable directory is
+// fatal. It returns false if ctx is done first.
+func (e *Engine) awaitStartup(ctx context.Context) bool {
+	timeout := time.NewTimer(partitionAssignTimeout)
 	defer timeout.Stop()
 	select {
-	case <-e.keeper.Settled():
-	case <-timeout.C: // others hold on to it, or the board does not answer
-		if e.tail == nil {
-			return e.settle(ctx)
+	case <-e.membership.Settled():
+	case <-timeout.C: // other engines have not released them, or the registry is unreachable
+		if e.logFollower == nil {
+			return e.awaitStartup(ctx)
 		}
 	case <-ctx.Done():
 		return false
 	}
-	if e.tail != nil && e.tail.owing() { // another engine has what was to be taken here
-		if err := e.tail.load(ctx, nil, nil); err != nil {
-			e.fail(fmt.Errorf("the log: %w", err))
+	if e.logFollower != nil && e.logFollower.isLoading() { // another engine took the partitions that this one would have loaded
+		if err := e.logFollower.loadInitial(ctx, nil, nil); err != nil {
+			e.stopWithError(fmt.Errorf("the log: %w", err))
 			return false
 		}
 	}
-	if e.tail != nil { // a flag that was switched off a moment ago stays off
-		known, cancel := context.WithTimeout(ctx, readIn)
-		if err := e.tail.caughtUp(known); err != nil && ctx.Err() == nil {
+	if e.logFollower != nil { // catch up, so that a flag that was just turned off is not served as on
+		known, cancel := context.WithTimeout(ctx, catchUpTimeout)
+		if err := e.logFollower.awaitCatchUp(known); err != nil && ctx.Err() == nil {
 			e.o.Log.Warn("this engine begins to answer before it knows the newest records", "error", err)
 		}
 		cancel()
 	}
-	for e.keeper.Held().Has(e.watch) { // until another engine is to look at them
+	for e.membership.Held().Has(e.sourcesSingleton) { // stop waiting if another engine takes over the sources
 		select {
-		case <-e.begun:
+		case <-e.sourcesLoaded:
 			return ctx.Err() == nil
 		case <-time.After(50 * time.Millisecond):
 		case <-ctx.Done():
@@ -568,36 +570,37 @@ func (e *Engine) settle(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// leaveIn is how long an engine that is stopped may take to hand over.
-const leaveIn = 8 * time.Second
+// handoverTimeout is how long a stopping engine may take to hand over its
+// partitions.
+const handoverTimeout = 8 * time.Second
 
-// leave hands over what the engine holds.
-func (e *Engine) leave(release func()) {
-	ctx, cancel := context.WithTimeout(context.Background(), leaveIn)
+// leaveCluster hands over the engine's partitions and singleton jobs.
+func (e *Engine) leaveCluster(release func()) {
+	ctx, cancel := context.WithTimeout(context.Background(), handoverTimeout)
 	defer cancel()
-	e.keeper.Leave(ctx)
+	e.membership.Leave(ctx)
 	release()
-	e.work.StopAll()
+	e.singletons.StopAll()
 }
 
-// route reads events until ctx ends.
-func (e *Engine) route(ctx context.Context) {
-	err := intake.Run(ctx, intake.Options{Ingress: e.js.ext, Marks: e.kv, Owner: e.peers, Listening: e.listening, Lost: e.ingressLost,
+// routeEvents routes incoming events until ctx is done.
+func (e *Engine) routeEvents(ctx context.Context) {
+	err := intake.Run(ctx, intake.Options{Ingress: e.js.ext, Marks: e.kv, Owner: e.peers, Listening: e.runsListeningFor, Lost: e.reportIngressLoss,
 		Admit: e.broker.AdmitEvent, Log: e.o.Log})
 	if err != nil {
 		e.o.Log.Error("stopped reading incoming events", "error", err)
 	}
 }
 
-// clean makes room in the streams until ctx ends.
-func (e *Engine) clean(ctx context.Context) {
+// runJanitors runs the jobs that free space in the streams, until ctx is done.
+func (e *Engine) runJanitors(ctx context.Context) {
 	var records sync.WaitGroup
-	records.Go(func() { e.removeRecords(ctx) })
+	records.Go(func() { e.runRecordJanitor(ctx) })
 	records.Go(func() { (&janitor.Artifacts{Work: e.js.work, Needed: e.neededArtifacts, Log: e.o.Log}).Run(ctx) })
 	records.Go(func() { e.defs.KeepPacked(ctx) })
 	records.Go(func() { e.svc.KeepMeasures(ctx) })
 	records.Go(func() {
-		e.secrets.Keep(ctx, e.runOver, func(err error) {
+		e.secrets.Keep(ctx, e.isRunFinished, func(err error) {
 			e.o.Log.Warn("could not remove secret inputs of finished runs; retrying", "error", err)
 		})
 	})
@@ -606,8 +609,8 @@ func (e *Engine) clean(ctx context.Context) {
 		Mark: func(ctx context.Context) (uint64, error) { return intake.Mark(ctx, e.kv, e.js.ext) }})
 }
 
-// runOver reports whether a run has ended, or never began.
-func (e *Engine) runOver(ctx context.Context, id string) (bool, error) {
+// isRunFinished reports whether a run has finished or never started.
+func (e *Engine) isRunFinished(ctx context.Context, id string) (bool, error) {
 	state, _, err := e.peers.State(ctx, record.Run, id)
 	st, _ := state.(*run.State)
 	return err == nil && (st == nil || st.Done()), err
@@ -616,7 +619,7 @@ func (e *Engine) runOver(ctx context.Context, id string) (bool, error) {
 func (e *Engine) serveHTTP(ctx context.Context) error {
 	pages := console.New(console.Options{Service: e.svc, Authenticate: e.broker.AuthenticateToken, SignIn: e.svc.SignIn, Login: e.svc.Login, LoginCommand: e.svc.LoginCommand, OIDC: e.o.OIDC, URL: e.o.URL, Version: e.o.Version, Log: e.o.Log})
 	srv := &http.Server{Handler: api.New(api.Options{Service: e.svc, Authenticate: e.broker.AuthenticateToken, WhyNot: e.broker.WhyNot, Console: pages, URL: e.o.URL,
-		Stats: e.stats, PushSecret: e.o.WebhookSecret, Pushed: e.poke, Webhooks: newWebhooks(e), Flags: e.flags, Tickets: e.broker, Backup: e.backup, Version: e.o.Version, Log: e.o.Log}), ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return ctx }}
+		Stats: e.collectStats, PushSecret: e.o.WebhookSecret, Pushed: e.pollSourcesNow, Webhooks: newWebhookReceiver(e), Flags: e.flags, Tickets: e.broker, Backup: e.streamBackup, Version: e.o.Version, Log: e.o.Log}), ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return ctx }}
 	go func() {
 		<-ctx.Done()
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
@@ -626,21 +629,21 @@ func (e *Engine) serveHTTP(ctx context.Context) error {
 		}
 	}()
 	serve := srv.Serve
-	if srv.TLSConfig = e.tls; e.tls != nil {
+	if srv.TLSConfig = e.tlsConfig; e.tlsConfig != nil {
 		serve = func(l net.Listener) error { return srv.ServeTLS(l, "", "") }
 	}
-	if err := serve(e.http); !errors.Is(err, http.ErrServerClosed) {
+	if err := serve(e.httpListener); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil
 }
 
-// close stops in the reverse order of open; every part may be missing.
+// close shuts down in the reverse order of open. Any component may be nil.
 func (e *Engine) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), 8*time.Second)
 	defer cancel()
-	if e.http != nil {
-		e.http.Close()
+	if e.httpListener != nil {
+		e.httpListener.Close()
 	}
 	if e.peers != nil {
 		e.peers.Close()
@@ -648,13 +651,13 @@ func (e *Engine) close() {
 	if e.owner != nil {
 		e.owner.Close(ctx)
 	}
-	if e.notes != nil {
-		closeNotes(ctx, e.notes, e.o.Log)
+	if e.auditNotes != nil {
+		flushAuditNotes(ctx, e.auditNotes, e.o.Log)
 	}
 	if e.log != nil {
 		e.log.Close(ctx)
 	}
-	if e.broker != nil { // whatever else took long: it stores what it has
+	if e.broker != nil { // use a fresh timeout, so that the broker can flush even if the steps above were slow
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		if err := e.broker.Close(ctx); err != nil {
@@ -663,28 +666,28 @@ func (e *Engine) close() {
 	}
 }
 
-// stats are the numbers for metrics and probes.
-func (e *Engine) stats() api.Stats {
+// collectStats returns the values for metrics and probes.
+func (e *Engine) collectStats() api.Stats {
 	s := api.Stats{Applied: e.owner.Applied()}
 	s.Runs, s.Waiting = e.index.Counts()
-	s.Workers, s.Engines = e.svc.Workers(), e.engines()
+	s.Workers, s.Engines = e.svc.Workers(), e.liveEngines()
 	s.Differ = e.sources.Differ()
-	if e.keeper.Held().Has(e.watch) {
+	if e.membership.Held().Has(e.sourcesSingleton) {
 		s.Sources = e.sources.Status()
 	}
 	s.Frozen = e.broker.Broken()
-	s.Ready, s.Degraded = e.unready(), e.degraded()
-	s.Stuck = len(e.stuck())
+	s.Ready, s.Degraded = e.checkReady(), e.degradations()
+	s.Stuck = len(e.stuckEnvironments())
 	store := e.broker.Store()
 	s.Store = api.Store{Used: store.Used, Limit: store.Limit, DiskFree: store.DiskFree}
 	for _, f := range store.Streams {
 		s.Store.Streams = append(s.Store.Streams, api.Fill{Stream: f.Stream, Used: f.Used, Limit: f.Limit, Drops: f.Drops})
 	}
-	s.Needed = needed(e.defs.Current(), s.Workers)
-	s.Ended, s.Undelivered = e.tally.read()
+	s.Needed = workerCountsByKind(e.defs.Current(), s.Workers)
+	s.Ended, s.Undelivered = e.counters.snapshot()
 	s.Ending = e.broker.Ending()
-	s.Queues, s.Full = queues(e.owner.Waits(), s.Workers), e.broker.Full() != nil
-	s.Asked, s.Held = e.patience.read()
+	s.Queues, s.Full = summarizeQueues(e.owner.Waits(), s.Workers), e.broker.Full() != nil
+	s.Asked, s.Held = e.waitStats.snapshot()
 	s.OldestWaiting, s.LateReviews = e.index.OldestWaiting(), e.index.LateReviews()
 	return s
 }

@@ -15,45 +15,46 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// follower reads what all engines record, and tells the index.
-type follower struct {
+// logFollower reads the records of all engines and feeds them to the index.
+type logFollower struct {
 	log     journal.Journal
 	observe func(partition.Entry)
 	logger  *slog.Logger
 
-	turn   chan struct{} // full while somebody tells what there was at the beginning
-	owed   map[int]bool  // partitions of which that was not told yet; guarded by turn
-	from   uint64        // sequence behind which everything is told as it is recorded
-	loaded chan struct{} // closed when nothing is owed
+	loadLock chan struct{} // held while the initial state is being loaded
+	unloaded map[int]bool  // partitions whose initial state is not indexed yet; guarded by loadLock
+	startSeq uint64        // records after this sequence are indexed as they arrive
+	loaded   chan struct{} // closed when all partitions are loaded
 
-	complained time.Time // when it was told last that a record cannot be read
+	lastDecodeErrorAt time.Time // when an unreadable record was last logged
 
-	mu    sync.Mutex
-	at    uint64        // sequence up to which everything was told
-	moved chan struct{} // closed when at moves
+	mu         sync.Mutex
+	indexedSeq uint64        // all records up to this sequence are indexed
+	advanced   chan struct{} // closed when indexedSeq advances
 }
 
-// complainEvery is how often it is told that records cannot be read: of a newer
-// version, that is all that it writes.
-const complainEvery = 10 * time.Second
+// decodeErrorLogInterval limits how often unreadable records are logged, because
+// every record of a newer engine is unreadable.
+const decodeErrorLogInterval = 10 * time.Second
 
-func newFollower(log journal.Journal, observe func(partition.Entry), logger *slog.Logger) *follower {
-	return &follower{log: log, observe: observe, logger: logger, turn: make(chan struct{}, 1), owed: map[int]bool{}, loaded: make(chan struct{}), moved: make(chan struct{})}
+func newLogFollower(log journal.Journal, observe func(partition.Entry), logger *slog.Logger) *logFollower {
+	return &logFollower{log: log, observe: observe, logger: logger, loadLock: make(chan struct{}, 1), unloaded: map[int]bool{}, loaded: make(chan struct{}), advanced: make(chan struct{})}
 }
 
-// begin notes where the log ends now: what there is then is owed, and what is
-// recorded later is told by run.
-func (f *follower) begin(ctx context.Context) (err error) {
-	f.from, err = f.end(ctx)
-	for vp := range events.Partitions {
-		f.owed[vp] = true
+// markStart remembers the current end of the log. Earlier records are indexed by
+// loadInitial, and later ones by run.
+func (f *logFollower) markStart(ctx context.Context) (err error) {
+	f.startSeq, err = f.lastSequence(ctx)
+	for partitionID := range events.Partitions {
+		f.unloaded[partitionID] = true
 	}
 	return err
 }
 
-// owing reports whether the index still lacks something of the beginning:
-// whoever reads records then tells it of them.
-func (f *follower) owing() bool {
+// isLoading reports whether the index still lacks the initial state of some
+// partitions. Until it has all of it, any reader of records must feed them to the
+// index.
+func (f *logFollower) isLoading() bool {
 	select {
 	case <-f.loaded:
 		return false
@@ -62,67 +63,69 @@ func (f *follower) owing() bool {
 	}
 }
 
-// load tells what is owed, but for partitions that take reads and tells of; it
-// may be nil. A million records are read once, not twice.
-func (f *follower) load(ctx context.Context, but []int, take func() error) error {
+// loadInitial indexes the initial state of all unloaded partitions. The partitions
+// in except are left to take, which reads and indexes them itself, so that a large
+// log is read only once. take may be nil.
+func (f *logFollower) loadInitial(ctx context.Context, except []int, take func() error) error {
 	select {
-	case f.turn <- struct{}{}:
-		defer func() { <-f.turn }()
+	case f.loadLock <- struct{}{}:
+		defer func() { <-f.loadLock }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	var vps []int
-	for vp := range f.owed {
-		if !slices.Contains(but, vp) {
-			vps = append(vps, vp)
+	var partitionIDs []int
+	for partitionID := range f.unloaded {
+		if !slices.Contains(except, partitionID) {
+			partitionIDs = append(partitionIDs, partitionID)
 		}
 	}
-	if err := f.read(ctx, vps); err != nil {
+	if err := f.indexLatestRecords(ctx, partitionIDs); err != nil {
 		return err
 	}
-	f.told(vps)
+	f.markLoaded(partitionIDs)
 	if take == nil {
 		return nil
 	}
 	if err := take(); err != nil {
 		return err
 	}
-	f.told(but)
+	f.markLoaded(except)
 	return nil
 }
 
-// read tells the last records of partitions. What is recorded meanwhile may be
-// told twice, which changes nothing.
-func (f *follower) read(ctx context.Context, vps []int) error {
-	if len(vps) == 0 {
+// indexLatestRecords indexes the latest record of each subject in the given
+// partitions. A record that is written meanwhile may be indexed twice, which is
+// harmless.
+func (f *logFollower) indexLatestRecords(ctx context.Context, partitionIDs []int) error {
+	if len(partitionIDs) == 0 {
 		return nil
 	}
 	var wanted [events.Partitions]bool
-	for _, vp := range vps {
+	for _, vp := range partitionIDs {
 		wanted[vp] = true
 	}
-	return f.log.LastPerSubject(ctx, partition.Filters(vps), func(e journal.Entry) error {
+	return f.log.LastPerSubject(ctx, partition.Filters(partitionIDs), func(e journal.Entry) error {
 		if vp := events.LogPartition(e.Subject); vp >= 0 && vp < len(wanted) && wanted[vp] {
-			f.tell(e)
+			f.indexEntry(e)
 		}
 		return nil
 	})
 }
 
-// told notes that partitions are not owed any more.
-func (f *follower) told(vps []int) {
-	for _, vp := range vps {
-		delete(f.owed, vp)
+// markLoaded records that the given partitions are indexed.
+func (f *logFollower) markLoaded(partitionIDs []int) {
+	for _, vp := range partitionIDs {
+		delete(f.unloaded, vp)
 	}
-	if len(f.owed) == 0 && f.owing() {
-		f.reach(f.from)
+	if len(f.unloaded) == 0 && f.isLoading() {
+		f.advanceTo(f.startSeq)
 		close(f.loaded)
 	}
 }
 
-// end is the sequence of the last record, as its leader has it. What else the
-// log holds tells nothing, and is not waited for.
-func (f *follower) end(ctx context.Context) (uint64, error) {
+// lastSequence returns the sequence of the last record according to the stream
+// leader. It ignores other messages in the log, which are not indexed.
+func (f *logFollower) lastSequence(ctx context.Context) (uint64, error) {
 	last, err := f.log.Last(ctx, journal.AllRecords)
 	if errors.Is(err, journal.ErrNotFound) {
 		return 0, nil
@@ -130,16 +133,16 @@ func (f *follower) end(ctx context.Context) (uint64, error) {
 	return last.Seq, err
 }
 
-// run tells what is recorded from then on, until ctx ends.
-func (f *follower) run(ctx context.Context) error {
+// run indexes new records until ctx is done.
+func (f *logFollower) run(ctx context.Context) error {
 	select {
 	case <-f.loaded:
 	case <-ctx.Done():
 		return nil
 	}
-	err := f.log.Tail(ctx, f.from+1, func(e journal.Entry) error {
-		f.tell(e)
-		f.reach(e.Seq)
+	err := f.log.Tail(ctx, f.startSeq+1, func(e journal.Entry) error {
+		f.indexEntry(e)
+		f.advanceTo(e.Seq)
 		return nil
 	})
 	if ctx.Err() != nil {
@@ -148,7 +151,7 @@ func (f *follower) run(ctx context.Context) error {
 	return err
 }
 
-func (f *follower) tell(e journal.Entry) {
+func (f *logFollower) indexEntry(e journal.Entry) {
 	if e.Damaged {
 		f.logger.Error("cannot read a record because the store's file is damaged; lists may be incomplete", "subject", e.Subject, "sequence", e.Seq)
 	}
@@ -156,37 +159,37 @@ func (f *follower) tell(e journal.Entry) {
 		return
 	}
 	entry, err := partition.EntryOf(e)
-	if err != nil { // its partition is stopped and says why, or a newer version works there
-		if time.Since(f.complained) < complainEvery {
+	if err != nil { // its partition is stopped and reports why, or a newer version owns it
+		if time.Since(f.lastDecodeErrorAt) < decodeErrorLogInterval {
 			return
 		}
-		f.complained = time.Now()
+		f.lastDecodeErrorAt = time.Now()
 		f.logger.Error("cannot read a record; lists do not show it", "subject", e.Subject, "sequence", e.Seq, "error", err)
 		return
 	}
 	f.observe(entry)
 }
 
-func (f *follower) reach(seq uint64) {
+func (f *logFollower) advanceTo(seq uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if seq <= f.at {
+	if seq <= f.indexedSeq {
 		return
 	}
-	f.at = seq
-	close(f.moved)
-	f.moved = make(chan struct{})
+	f.indexedSeq = seq
+	close(f.advanced)
+	f.advanced = make(chan struct{})
 }
 
-// caughtUp waits until everything that is recorded now was told.
-func (f *follower) caughtUp(ctx context.Context) error {
-	end, err := f.end(ctx)
+// awaitCatchUp waits until all records that exist now are indexed.
+func (f *logFollower) awaitCatchUp(ctx context.Context) error {
+	end, err := f.lastSequence(ctx)
 	if err != nil {
 		return err
 	}
 	for {
 		f.mu.Lock()
-		at, moved := f.at, f.moved
+		at, moved := f.indexedSeq, f.advanced
 		f.mu.Unlock()
 		if at >= end {
 			return nil
@@ -199,17 +202,17 @@ func (f *follower) caughtUp(ctx context.Context) error {
 	}
 }
 
-// readIn is how long an engine may take to read what is recorded when an event
-// comes; then it says so, and tries again.
-const readIn = 10 * time.Second
+// catchUpTimeout is how long the index may take to catch up when an event arrives.
+// After that, the engine reports an error and retries.
+const catchUpTimeout = 10 * time.Second
 
-// listening gives the runs that listen for an event: all that are recorded as
-// listening when it is called.
-func (e *Engine) listening(ctx context.Context, event []byte) ([]string, error) {
-	if e.tail != nil {
-		ctx, cancel := context.WithTimeout(ctx, readIn)
+// runsListeningFor returns all runs that are recorded as waiting for the event at
+// the time of the call.
+func (e *Engine) runsListeningFor(ctx context.Context, event []byte) ([]string, error) {
+	if e.logFollower != nil {
+		ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 		defer cancel()
-		if err := e.tail.caughtUp(ctx); err != nil {
+		if err := e.logFollower.awaitCatchUp(ctx); err != nil {
 			return nil, err
 		}
 	}

@@ -15,18 +15,17 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Ready means that this engine can take work and answer: it reaches NATS, others
-// count on what it holds, the store takes records, and there are partitions in
-// which something goes on. What fails beside that degrades it: it stays ready, so
-// that one bad partition of 256 does not take it out of a load balancer, and
-// says what does not work.
+// An engine is ready if it can accept work and serve requests: it is connected to
+// NATS, its lease is valid, the store accepts records, and at least one partition
+// works. Any other failure only degrades it: it reports the failure but stays ready,
+// so that one bad partition out of 256 does not remove it from a load balancer.
 
-// unready says why this engine cannot take work; nil when it can.
-func (e *Engine) unready() error {
+// checkReady returns why this engine cannot accept work, or nil if it can.
+func (e *Engine) checkReady() error {
 	switch {
 	case !e.broker.Engine.IsConnected():
 		return errors.New("not connected to NATS")
-	case !e.keeper.Valid():
+	case !e.membership.Valid():
 		return errors.New("this engine's lease has run out: NATS does not answer, or stores nothing; other engines may have its partitions")
 	}
 	broken := e.broker.Broken()
@@ -36,22 +35,23 @@ func (e *Engine) unready() error {
 	if err := e.broker.Refusing(); err != nil {
 		return fmt.Errorf("the store takes nothing: %w", cmp.Or(e.broker.Full(), err))
 	}
-	if err := cmp.Or(e.tasks.Stuck(), e.out.Stuck()); err != nil {
+	if err := cmp.Or(e.taskRelay.Stuck(), e.eventRelay.Stuck()); err != nil {
 		return err
 	}
-	if p := partitionsOf(e.keeper.Members()); p.working() <= 0 {
+	if p := summarizePartitions(e.membership.Members()); p.availableCount() <= 0 {
 		return fmt.Errorf("no partition works: %s", p)
 	}
 	return nil
 }
 
-// degraded says what does not work in an engine that can take work, by kind.
-func (e *Engine) degraded() map[string]string {
+// degradations returns the failures that do not make the engine unready, by
+// component.
+func (e *Engine) degradations() map[string]string {
 	all := map[string]string{}
-	if p := partitionsOf(e.keeper.Members()); p.working() < events.Partitions {
+	if p := summarizePartitions(e.membership.Members()); p.availableCount() < events.Partitions {
 		all["partitions"] = p.String()
 	}
-	for _, m := range e.keeper.Members() {
+	for _, m := range e.membership.Members() {
 		if len(m.Differ) > 0 {
 			all["record"] = fmt.Sprintf("a decision comes out otherwise when it is made again: partition %d: %s", m.Differ[0].Partition, m.Differ[0].Reason)
 		}
@@ -67,56 +67,56 @@ func (e *Engine) degraded() map[string]string {
 	if full := e.broker.Full(); full != nil {
 		all["store"] = full.Error()
 	}
-	if e.keeper.Held().Has(e.watch) {
+	if e.membership.Held().Has(e.sourcesSingleton) {
 		for _, src := range e.sources.Status() {
 			if src.Error != "" {
 				all["definitions"] = fmt.Sprintf("%s cannot be read: %s", src.Source, src.Error)
 			}
 		}
 	}
-	failing, _ := e.unconnected.Load().(string)
-	if why := cmp.Or(e.lostChannel(), failing); why != "" {
+	failing, _ := e.connectionFailure.Load().(string)
+	if why := cmp.Or(e.disconnectedChannelProblem(), failing); why != "" {
 		all["connections"] = why
 	}
-	if stuck := e.stuck(); len(stuck) > 0 {
+	if stuck := e.stuckEnvironments(); len(stuck) > 0 {
 		name := slices.Sorted(maps.Keys(stuck))[0]
 		all["environments"] = fmt.Sprintf("%d locked by runs that have ended; the first is %s, by %s: penstock why %s", len(stuck), name, stuck[name], stuck[name])
 	}
 	return all
 }
 
-// partitions is how those of an installation are.
-type partitions struct {
-	held, stopped int
-	first         string // why the first one is stopped
+// partitionSummary counts the owned and stopped partitions of an installation.
+type partitionSummary struct {
+	held, stopped   int
+	firstStopReason string
 }
 
-func partitionsOf(members []cluster.Member) (p partitions) {
+func summarizePartitions(members []cluster.Member) (p partitionSummary) {
 	var held cluster.Set
 	for _, m := range members {
 		held = held.Union(m.Holds)
 		p.stopped += max(m.Halted, len(m.Stopped))
-		if len(m.Stopped) > 0 && p.first == "" {
-			p.first = fmt.Sprintf("partition %d: %s", m.Stopped[0].Partition, m.Stopped[0].Reason)
+		if len(m.Stopped) > 0 && p.firstStopReason == "" {
+			p.firstStopReason = fmt.Sprintf("partition %d: %s", m.Stopped[0].Partition, m.Stopped[0].Reason)
 		}
 	}
 	p.held = held.Partitions.Len()
 	return p
 }
 
-func (p partitions) working() int { return p.held - p.stopped }
+func (p partitionSummary) availableCount() int { return p.held - p.stopped }
 
-func (p partitions) String() string {
+func (p partitionSummary) String() string {
 	text := fmt.Sprintf("of %d, %d are stopped and %d are held by nobody", events.Partitions, p.stopped, events.Partitions-p.held)
-	if p.first != "" {
-		text += "; " + p.first
+	if p.firstStopReason != "" {
+		text += "; " + p.firstStopReason
 	}
 	return text
 }
 
-// stuck gives the environments that runs have locked that have ended, with these
-// runs: somebody has to look, and free them.
-func (e *Engine) stuck() map[string]string {
+// stuckEnvironments maps each environment that is locked by a finished run to that
+// run. A user must check and unlock these.
+func (e *Engine) stuckEnvironments() map[string]string {
 	all := map[string]string{}
 	for _, name := range e.index.Places(e.defs.Current()) {
 		state := e.index.Environment(name)
@@ -130,34 +130,34 @@ func (e *Engine) stuck() map[string]string {
 	return all
 }
 
-const healthEvery = 15 * time.Second
+const healthCheckInterval = 15 * time.Second
 
-// watchHealth writes into the log what begins not to work, and when it works
-// again, until ctx ends. What is gone at the next look is not worth a line.
+// watchHealth logs health checks that start failing or recover, until ctx is done. A
+// failure is logged only if it lasts for two checks in a row.
 func (e *Engine) watchHealth(ctx context.Context) {
-	seen, told := map[string]string{}, map[string]bool{}
-	for repeat.Pause(ctx, healthEvery); ctx.Err() == nil; repeat.Pause(ctx, healthEvery) {
-		e.unconnected.Store(e.failingConnection(ctx))
-		now := e.degraded()
+	seen, logged := map[string]string{}, map[string]bool{}
+	for repeat.Pause(ctx, healthCheckInterval); ctx.Err() == nil; repeat.Pause(ctx, healthCheckInterval) {
+		e.connectionFailure.Store(e.failingConnectionProblem(ctx))
+		now := e.degradations()
 		delete(now, "environments")
-		if err := e.unready(); err != nil {
+		if err := e.checkReady(); err != nil {
 			now["ready"] = err.Error()
 		}
-		for name, run := range e.stuck() {
-			if e.keeper.Held().Partitions.Has(events.Partition("env", name)) { // one engine tells it
+		for name, run := range e.stuckEnvironments() {
+			if e.membership.Held().Partitions.Has(events.Partition("env", name)) { // only the partition's owner logs it
 				now["environment "+name] = "it stays locked by run " + run + ", which has ended: look at the target, then penstock environments free " + name
 			}
 		}
 		for what, why := range now {
-			if seen[what] != "" && !told[what] {
+			if seen[what] != "" && !logged[what] {
 				e.o.Log.Error("a health check failed", "what", what, "reason", why)
-				told[what] = true
+				logged[what] = true
 			}
 		}
-		for what := range told {
+		for what := range logged {
 			if now[what] == "" {
 				e.o.Log.Info("a health check succeeds again", "what", what)
-				delete(told, what)
+				delete(logged, what)
 			}
 		}
 		seen = now

@@ -16,20 +16,20 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// lapsed is a keeper whose lease has run out.
-type lapsed struct{ cluster.Keeper }
+// expiredKeeper is a cluster.Keeper whose lease has expired.
+type expiredKeeper struct{ cluster.Keeper }
 
-func (lapsed) Valid() bool { return false }
+func (expiredKeeper) Valid() bool { return false }
 
-func TestOneBadPartitionDegradesAndOnlyAllOfThemStopAnEngine(t *testing.T) {
+func TestHealth_UnreadyOnlyIfAllPartitionsStop(t *testing.T) {
 	t.Parallel()
-	m := alone(t)
-	if err := m.unready(); err != nil || m.degraded()["partitions"] != "" {
-		t.Fatalf("at the start: %v, %v", err, m.degraded())
+	m := startStandalone(t)
+	if err := m.checkReady(); err != nil || m.degradations()["partitions"] != "" {
+		t.Fatalf("at the start: %v, %v", err, m.degradations())
 	}
 	for vp := range events.Partitions {
 		m.owner.Stop(vp, errors.New("its record is not what it was"))
-		err, why := m.unready(), m.degraded()["partitions"]
+		err, why := m.checkReady(), m.degradations()["partitions"]
 		if !strings.Contains(why, "its record is not what it was") {
 			t.Fatalf("%d partitions are stopped, and it says %q", vp+1, why)
 		}
@@ -38,17 +38,17 @@ func TestOneBadPartitionDegradesAndOnlyAllOfThemStopAnEngine(t *testing.T) {
 		}
 	}
 	var info events.ServerInfo
-	m.asks(t, events.VerbServer, struct{}{}, &info)
+	m.mustRequest(t, events.VerbServer, struct{}{}, &info)
 	if !strings.Contains(info.NotReady, "no partition works") || len(info.Degraded) == 0 {
 		t.Errorf("status says %q, %q", info.NotReady, info.Degraded)
 	}
-	x := &Engine{broker: m.broker, keeper: lapsed{m.keeper}}
-	if err := x.unready(); err == nil || !strings.Contains(err.Error(), "lease") {
+	x := &Engine{broker: m.broker, membership: expiredKeeper{m.membership}}
+	if err := x.checkReady(); err == nil || !strings.Contains(err.Error(), "lease") {
 		t.Errorf("without a lease it says %v", err)
 	}
 }
 
-func TestWhatOthersTellOfTheirPartitionsCounts(t *testing.T) {
+func TestSummarizePartitions_IncludesPeers(t *testing.T) {
 	half := func(from int) (s cluster.Set) {
 		for vp := from; vp < events.Partitions; vp += 2 {
 			s = s.Union(cluster.Partitions(vp))
@@ -56,27 +56,27 @@ func TestWhatOthersTellOfTheirPartitionsCounts(t *testing.T) {
 		return s
 	}
 	a, b := cluster.Member{Holds: half(0)}, cluster.Member{Holds: half(1)}
-	if p := partitionsOf([]cluster.Member{a, b}); p.working() != events.Partitions {
+	if p := summarizePartitions([]cluster.Member{a, b}); p.availableCount() != events.Partitions {
 		t.Errorf("all are good: %s", p)
 	}
-	if p := partitionsOf([]cluster.Member{a}); p.working() != events.Partitions/2 {
+	if p := summarizePartitions([]cluster.Member{a}); p.availableCount() != events.Partitions/2 {
 		t.Errorf("half is held by nobody: %s", p)
 	}
-	a.Halted, b.Halted = 128, 128 // of which not all are named
-	if p := partitionsOf([]cluster.Member{a, b}); p.working() != 0 {
+	a.Halted, b.Halted = 128, 128 // not all stopped partitions are listed individually
+	if p := summarizePartitions([]cluster.Member{a, b}); p.availableCount() != 0 {
 		t.Errorf("all are stopped: %s", p)
 	}
 }
 
-// TestAFullServerApartIsSaid fills a server of 20 MB with output, which stops
-// nobody, and then its record.
-func TestAFullServerApartIsSaid(t *testing.T) {
+// TestHealth_ReportsFullExternalServer fills a 20 MB server with output, which
+// blocks nothing, and then with records.
+func TestHealth_ReportsFullExternalServer(t *testing.T) {
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
 	}
-	external, nats := natsWith(t, func(o *server.Options) { o.JetStreamMaxStore, o.SyncAlways = 20_000_000, false })
-	m := join(t, external, "one")
-	m.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: asking}}}, nil)
+	external, nats := startExternalNATSWith(t, func(o *server.Options) { o.JetStreamMaxStore, o.SyncAlways = 20_000_000, false })
+	m := startEngineAndWait(t, external, "one")
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: approvalWorkflowYAML}}}, nil)
 	noise := make([]byte, 256<<10)
 	_, _ = rand.Read(noise)
 	for range 120 {
@@ -85,12 +85,12 @@ func TestAFullServerApartIsSaid(t *testing.T) {
 		}
 	}
 	var r events.RunView
-	m.asks(t, events.VerbStart, events.StartRun{ID: "s", Workflow: "asking"}, &r)
-	if err := m.unready(); err != nil {
+	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "s", Workflow: "asking"}, &r)
+	if err := m.checkReady(); err != nil {
 		t.Errorf("output has filled the server up to its limit, and the engine says %v", err)
 	}
 
-	const nobody = "penstock.own.probe" // readers of the record pass it over
+	const nobody = "penstock.own.probe" // readers of the log skip this subject
 	fill := func() {
 		for size := len(noise); size > 0; size /= 8 {
 			for err := error(nil); err == nil; {
@@ -99,7 +99,10 @@ func TestAFullServerApartIsSaid(t *testing.T) {
 		}
 	}
 	fill()
-	soon(t, "the engine says that the store is full", func() bool { err := m.unready(); return err != nil && strings.Contains(err.Error(), "max_file_store") })
+	eventually(t, "the engine says that the store is full", func() bool {
+		err := m.checkReady()
+		return err != nil && strings.Contains(err.Error(), "max_file_store")
+	})
 	body, err := json.Marshal(events.StartRun{ID: "full", Workflow: "asking"})
 	if err != nil {
 		t.Fatal(err)
@@ -109,8 +112,8 @@ func TestAFullServerApartIsSaid(t *testing.T) {
 	if a.Code != events.CodeFull || !strings.Contains(a.Reason, "max_file_store") {
 		t.Errorf("a start is answered %+v", a)
 	}
-	m.asks(t, events.VerbGet, events.GetRun{Run: r.ID}, &r)
-	if !m.keeper.Valid() {
+	m.mustRequest(t, events.VerbGet, events.GetRun{Run: r.ID}, &r)
+	if !m.membership.Valid() {
 		t.Error("the lease has run out")
 	}
 
@@ -121,9 +124,9 @@ func TestAFullServerApartIsSaid(t *testing.T) {
 	if err := log.Purge(t.Context(), jetstream.WithPurgeSubject(nobody)); err != nil {
 		t.Fatal(err)
 	}
-	soon(t, "it is ready when there is room again", func() bool { return m.unready() == nil })
-	m.asks(t, events.VerbStart, events.StartRun{ID: "full", Workflow: "asking"}, &r)
+	eventually(t, "it is ready when there is room again", func() bool { return m.checkReady() == nil })
+	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "full", Workflow: "asking"}, &r)
 
 	nats.Shutdown()
-	soon(t, "it says that NATS is gone", func() bool { return m.unready() != nil })
+	eventually(t, "it says that NATS is gone", func() bool { return m.checkReady() != nil })
 }

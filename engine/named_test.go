@@ -21,10 +21,11 @@ func namedWorkflow(name, first, deploy, next string, states ...string) string {
 		"deploy: {deploy: {strategy: recreate, " + deploy + "}, next: " + next + ", onFail: stopped}"}, states...)...)
 }
 
-// namedSite has the workflows both, web and worker, which deploy these names to staging.
-func namedSite(t *testing.T, more ...string) *site {
+// newNamedArtifactsHarness returns a harness with the workflows both, web and
+// worker, which deploy those names to staging.
+func newNamedArtifactsHarness(t *testing.T, more ...string) *deployHarness {
 	t.Parallel()
-	return newSite(t, append([]string{environmentDoc("staging"), toStagingWorkflow("both", namedBoth), toStagingWorkflow("web", namedWeb),
+	return newDeployHarness(t, append([]string{environmentDoc("staging"), toStagingWorkflow("both", namedBoth), toStagingWorkflow("web", namedWeb),
 		toStagingWorkflow("worker", namedWorker)}, more...)...)
 }
 
@@ -33,71 +34,71 @@ func toStagingWorkflow(name, deploy string) string {
 }
 
 // wantNamed checks what the last task was told and what staging has on record.
-func (s *site) wantNamed(web, worker string) {
+func (s *deployHarness) wantNamed(web, worker string) {
 	s.t.Helper()
-	want := map[string]any{"web": s.digest(web), "worker": s.digest(worker + "-worker")}
+	want := map[string]any{"web": s.digestOf(web), "worker": s.digestOf(worker + "-worker")}
 	live := map[string]any{}
 	for _, l := range s.index.Environment("staging").History.Live {
 		live[l.Name] = l.Ref
 	}
-	if got := s.done[len(s.done)-1].With["artifacts"]; !reflect.DeepEqual(got, want) || !reflect.DeepEqual(live, want) {
+	if got := s.deployed[len(s.deployed)-1].With["artifacts"]; !reflect.DeepEqual(got, want) || !reflect.DeepEqual(live, want) {
 		s.t.Errorf("the task has %v and the environment %v, want %s and %s", got, live, web, worker)
 	}
 }
 
 // wantKept checks the names that the last task must leave alone.
-func (s *site) wantKept(names ...any) {
+func (s *deployHarness) wantKept(names ...any) {
 	s.t.Helper()
-	if got, _ := s.done[len(s.done)-1].With["keep"].([]any); !reflect.DeepEqual(got, names) {
+	if got, _ := s.deployed[len(s.deployed)-1].With["keep"].([]any); !reflect.DeepEqual(got, names) {
 		s.t.Errorf("the task keeps %v, want %v", got, names)
 	}
 }
 
 func TestNamedArtifacts(t *testing.T) {
-	s := namedSite(t, environmentDoc("production", "promotesFrom: staging"), namedWorkflow("promote", "deploy", "environment: production, "+namedBoth, "done"),
+	s := newNamedArtifactsHarness(t, environmentDoc("production", "promotesFrom: staging"), namedWorkflow("promote", "deploy", "environment: production, "+namedBoth, "done"),
 		namedWorkflow("trial", "deploy", "environment: staging, "+namedWorker, "undo", "undo: {compensate: [deploy], next: done, onFail: stopped}"))
-	s.release("both", "v1")
-	s.release("worker", "v2")
+	s.startRelease("both", "v1")
+	s.startRelease("worker", "v2")
 	s.wantNamed("v1", "v2")
 	s.wantKept("web")
-	s.release("web", "v3")
+	s.startRelease("web", "v3")
 	s.wantNamed("v3", "v2")
-	s.release("trial", "v4")
+	s.startRelease("trial", "v4")
 	s.wantNamed("v3", "v2")
-	s.wantRun(s.release("promote", "v3"), "", "has not") // its worker was never in staging
-	s.wantRun(s.merge("both", "v2", time.Time{}), events.Superseded, "newer version")
+	s.wantRun(s.startRelease("promote", "v3"), "", "has not") // its worker was never in staging
+	s.wantRun(s.publishMerge("both", "v2", time.Time{}), events.Superseded, "newer version")
 	if plan := s.restart("ana", "staging").Plan; len(plan.Target.Artifacts) != 2 {
 		t.Errorf("the summary of a restart of both names has %+v", plan.Target.Artifacts)
 	}
 	s.wantKept()
 	s.wantNamed("v3", "v2")
 
-	s.rollBack("ana", toStaging)
+	s.rollBack("ana", stagingRollback)
 	s.wantNamed("v1", "v2")
-	s.rollBack("ana", toStaging)
+	s.rollBack("ana", stagingRollback)
 	s.wantNamed("v1", "v1")
-	s.wantRun(s.release("promote", "v1"), events.Succeeded, "")
+	s.wantRun(s.startRelease("promote", "v1"), events.Succeeded, "")
 	s.verifyRecords()
 }
 
 func TestNamedArtifacts_UndoLeavesNamesThatOthersDeployed(t *testing.T) {
-	s := namedSite(t, namedWorkflow("trial", "deploy", "environment: staging, "+namedWeb, "ask",
+	s := newNamedArtifactsHarness(t, namedWorkflow("trial", "deploy", "environment: staging, "+namedWeb, "ask",
 		"ask: {approval: {quorum: [{role: managers, count: 1}]}, next: undo, onFail: stopped}", "undo: {compensate: [deploy], next: done, onFail: stopped}"))
-	s.release("both", "v1")
-	s.release("worker", "v2")
-	trial := s.release("trial", "v3")
-	s.release("worker", "v4")
+	s.startRelease("both", "v1")
+	s.startRelease("worker", "v2")
+	trial := s.startRelease("trial", "v3")
+	s.startRelease("worker", "v4")
 	s.approve("li", trial)
 	s.wantRun(trial, events.Succeeded, "")
 	s.wantNamed("v1", "v4")
 	s.wantKept("worker")
 
-	trial = s.release("trial", "v5")
+	trial = s.startRelease("trial", "v5")
 	s.approve("li", trial)
 	s.wantNamed("v1", "v4")
 
-	trial = s.release("trial", "v6")
-	s.release("web", "v7")
+	trial = s.startRelease("trial", "v6")
+	s.startRelease("web", "v7")
 	s.approve("li", trial)
 	s.wantRun(trial, events.Failed, "")
 	s.wantNamed("v7", "v4")
@@ -105,19 +106,19 @@ func TestNamedArtifacts_UndoLeavesNamesThatOthersDeployed(t *testing.T) {
 }
 
 func TestNamedArtifacts_AllReturnAfterAStopOrAnUnnamedArtifact(t *testing.T) {
-	s := namedSite(t, toStagingWorkflow("plain", "artifact: '${{ build.digest }}'"))
-	s.release("both", "v1")
-	s.release("worker", "v2")
-	s.do("ana", events.VerbEnvStop, events.StopEnvironment{ID: "stop", Environment: "staging"}, nil)
+	s := newNamedArtifactsHarness(t, toStagingWorkflow("plain", "artifact: '${{ build.digest }}'"))
+	s.startRelease("both", "v1")
+	s.startRelease("worker", "v2")
+	s.mustSucceed("ana", events.VerbEnvStop, events.StopEnvironment{ID: "stop", Environment: "staging"}, nil)
 	s.restart("ana", "staging")
 	s.wantNamed("v1", "v2")
 	if stop := s.history("staging", false)[1]; stop.Kind != events.KindStop || stop.Status != events.DeploymentReplaced {
 		t.Errorf("the stop is %+v", stop)
 	}
 
-	s.release("web", "v3")
-	s.release("plain", "v4")
-	s.rollBack("ana", toStaging)
+	s.startRelease("web", "v3")
+	s.startRelease("plain", "v4")
+	s.rollBack("ana", stagingRollback)
 	s.wantNamed("v3", "v2")
 }
 
@@ -127,10 +128,10 @@ func TestNamedArtifacts_KeepTheirOwnSettingsAndApprovals(t *testing.T) {
 		"approval": namedWorkflow("shop", "approve", "environment: staging, "+namedWeb, "done", approveState("staging", "deploy")),
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := namedSite(t, workflow)
-			web, worker := s.ship("v1")[0], s.release("worker", "v2")
-			s.release("both", "v3")
-			s.rejects("ana", events.VerbEnvRollback, toStaging, events.CodeConflict, "--to "+web+", then penstock rollback staging --to "+worker)
+			s := newNamedArtifactsHarness(t, workflow)
+			web, worker := s.releaseAndApprove("v1")[0], s.startRelease("worker", "v2")
+			s.startRelease("both", "v3")
+			s.wantRejected("ana", events.VerbEnvRollback, stagingRollback, events.CodeConflict, "--to "+web+", then penstock rollback staging --to "+worker)
 
 			first := s.rollBack("ana", events.RollbackEnvironment{Environment: "staging", To: web}).Run.ID
 			if name == "approval" {
@@ -143,23 +144,23 @@ func TestNamedArtifacts_KeepTheirOwnSettingsAndApprovals(t *testing.T) {
 }
 
 func TestNamedArtifacts_PlanShowsTheNameThatItReplaces(t *testing.T) {
-	s := namedSite(t)
-	first, second := s.release("web", "v1"), s.release("web", "v2")
-	s.release("worker", "v3")
+	s := newNamedArtifactsHarness(t)
+	first, second := s.startRelease("web", "v1"), s.startRelease("web", "v2")
+	s.startRelease("worker", "v3")
 	if plan := s.rollBack("ana", events.RollbackEnvironment{Environment: "staging", To: first}).Plan; plan.Current.Run != second {
 		t.Errorf("the current version is %+v", plan.Current)
 	}
 }
 
 func TestNamedArtifacts_RestartSkipsNamesWithOtherSettings(t *testing.T) {
-	s := namedSite(t, toStagingWorkflow("shop", namedWeb+", with: {args: [fast]}"))
+	s := newNamedArtifactsHarness(t, toStagingWorkflow("shop", namedWeb+", with: {args: [fast]}"))
 	restartDue := func() bool {
 		var list events.Environments
-		s.do("ana", events.VerbEnvironments, nil, &list)
+		s.mustSucceed("ana", events.VerbEnvironments, nil, &list)
 		return list.Environments[0].RestartDue
 	}
-	web := s.release("shop", "v1")
-	s.release("worker", "v2")
+	web := s.startRelease("shop", "v1")
+	s.startRelease("worker", "v2")
 	s.apply(environmentDoc("staging", "config: {db: new}"))
 	plan := s.restart("ana", "staging").Plan
 	s.wantKept("web")
@@ -172,9 +173,9 @@ func TestNamedArtifacts_RestartSkipsNamesWithOtherSettings(t *testing.T) {
 }
 
 func TestDeployed_HasNoSingleArtifactOfSeveral(t *testing.T) {
-	s := namedSite(t, environmentDoc("production"), workflowDoc("promote", "",
+	s := newNamedArtifactsHarness(t, environmentDoc("production"), workflowDoc("promote", "",
 		`promote: {deploy: {environment: production, strategy: recreate, artifact: '${{ deployed("staging").artifact }}'}, next: done}`))
-	s.release("both", "v1")
-	s.wantRun(s.release("promote", "v1"), events.Failed, "")
+	s.startRelease("both", "v1")
+	s.wantRun(s.startRelease("promote", "v1"), events.Failed, "")
 	s.wantDeployed("production", "")
 }

@@ -17,10 +17,10 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// operatorMode runs a server whose accounts are JWTs, made from what is printed
-// for such a server, and gives its URL and a folder with everybody's credentials:
-// those of the engine as ACCOUNT.creds, those of others as USER.creds.
-func operatorMode(t *testing.T, members ...string) (url, dir string) {
+// startOperatorModeNATS starts a server whose accounts are JWTs built from
+// ClusterFor. It returns its URL and a directory of credentials: ACCOUNT.creds for
+// the engine and USER.creds for others.
+func startOperatorModeNATS(t *testing.T, members ...string) (url, dir string) {
 	t.Helper()
 	must := func(err error) {
 		t.Helper()
@@ -95,11 +95,11 @@ func operatorMode(t *testing.T, members ...string) (url, dir string) {
 	return s.ClientURL(), dir
 }
 
-func TestAServerInOperatorModeServesAsAnyOther(t *testing.T) {
+func TestOperatorMode_ServesRequestsAndEvents(t *testing.T) {
 	t.Parallel()
-	url, dir := operatorMode(t, "admin:ops", "user:marta")
-	e := join(t, url, "a", func(e *Engine) { e.o.Creds = dir })
-	e.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: asking}}}, nil)
+	url, dir := startOperatorModeNATS(t, "admin:ops", "user:marta")
+	e := startEngineAndWait(t, url, "a", func(e *Engine) { e.o.Creds = dir })
+	e.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: approvalWorkflowYAML}}}, nil)
 
 	ops, err := nats.Connect(url, nats.UserCredentials(filepath.Join(dir, "ops.creds")), nats.CustomInboxPrefix(bus.InboxPrefix("ops")))
 	if err != nil {
@@ -127,8 +127,8 @@ func TestAServerInOperatorModeServesAsAnyOther(t *testing.T) {
 	}
 }
 
-func TestInOperatorModeTheAccountOfUsersMustBeKnown(t *testing.T) {
-	url, dir := operatorMode(t)
+func TestOperatorMode_RequiresUsersAccountKey(t *testing.T) {
+	url, dir := startOperatorModeNATS(t)
 	if err := os.Remove(filepath.Join(dir, "USERS.pub")); err != nil {
 		t.Fatal(err)
 	}

@@ -10,12 +10,12 @@ import (
 )
 
 // holdBuild leaves the build of a version waiting until release is called.
-func (s *site) holdBuild(version string) (release func()) {
-	s.held = func(t *events.Task) bool { return t.Kind == "build" && t.With["commit"] == s.commit(version) }
-	return func() { s.held = nil; s.settle() }
+func (s *deployHarness) holdBuild(version string) (release func()) {
+	s.leaveQueued = func(t *events.Task) bool { return t.Kind == "build" && t.With["commit"] == s.commitOf(version) }
+	return func() { s.leaveQueued = nil; s.runUntilIdle() }
 }
 
-func (s *site) countStarted(state string) (n int) {
+func (s *deployHarness) countStarted(state string) (n int) {
 	for _, t := range s.started {
 		if t.State == state {
 			n++
@@ -26,15 +26,15 @@ func (s *site) countStarted(state string) (n int) {
 
 func TestOrder_OutdatedRunIsSuperseded(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("staging"), environmentDoc("production"), workflowDoc("shop", "finally: [{task: command, with: {run: [clean]}}]",
+	s := newDeployHarness(t, environmentDoc("staging"), environmentDoc("production"), workflowDoc("shop", "finally: [{task: command, with: {run: [clean]}}]",
 		"prepare: {task: command, with: {run: [up]}, undo: {task: command, with: {run: [down]}}, next: migrate, onFail: stopped}",
 		"migrate: {task: command, environment: production, with: {run: [up]}, next: production, transitions: [{to: undo, when: outcome != 'succeeded'}]}",
 		deployState("production", "done"), "undo: {compensate: [prepare], next: stopped, onFail: stopped}"))
 	release := s.holdBuild("v2")
-	slow := s.release("shop", "v2")
-	s.ship("v3")
+	slow := s.startRelease("shop", "v2")
+	s.releaseAndApprove("v3")
 	release()
-	late := s.merge("shop", "v1", time.Now())
+	late := s.publishMerge("shop", "v1", time.Now())
 
 	s.wantRun(slow, events.Superseded, "already runs a newer version")
 	s.wantRun(late, events.Superseded, "already runs a newer version")
@@ -42,7 +42,7 @@ func TestOrder_OutdatedRunIsSuperseded(t *testing.T) {
 	if m, f, u := s.countStarted("migrate"), s.countStarted("finally.1"), s.countStarted("undo.prepare"); m != 1 || f != 3 || u != 0 {
 		t.Errorf("got %d migrations, %d closing tasks and %d undos, want 1, 3 and 0", m, f, u)
 	}
-	s.do("ana", events.VerbRetry, events.RetryRun{ID: "r", Run: late}, nil)
+	s.mustSucceed("ana", events.VerbRetry, events.RetryRun{ID: "r", Run: late}, nil)
 	s.wantDeployed("production", "v3 v1")
 	s.verifyRecords()
 }
@@ -55,10 +55,10 @@ func TestOrder_OnlyTheOutdatedBranchOrMemberIsSkipped(t *testing.T) {
 		"forEach": `regions: {forEach: {in: "['eu', 'us']", as: region, do: {deploy: {environment: '${{ region }}', strategy: recreate, artifact: '${{ build.digest }}'}}}, next: done, onFail: stopped}`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSite(t, environmentDoc("eu"), environmentDoc("us"), workflowDoc("shop", "", state), workflowDoc("hotfix", "", deployState("eu", "done")))
-			s.release("hotfix", "v3")
-			s.wantRun(s.merge("shop", "v2", time.Time{}), events.Succeeded, "")
-			s.wantRun(s.merge("shop", "v1", time.Time{}), events.Superseded, "newer version")
+			s := newDeployHarness(t, environmentDoc("eu"), environmentDoc("us"), workflowDoc("shop", "", state), workflowDoc("hotfix", "", deployState("eu", "done")))
+			s.startRelease("hotfix", "v3")
+			s.wantRun(s.publishMerge("shop", "v2", time.Time{}), events.Succeeded, "")
+			s.wantRun(s.publishMerge("shop", "v1", time.Time{}), events.Superseded, "newer version")
 			s.wantDeployed("eu", "v3")
 			s.wantDeployed("us", "v2")
 		})
@@ -67,41 +67,41 @@ func TestOrder_OnlyTheOutdatedBranchOrMemberIsSkipped(t *testing.T) {
 
 func TestOrder_PendingApprovalEndsWhenAllDeploymentsAreOutdated(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("eu"), environmentDoc("us"), workflowDoc("hotfix", "", deployState("eu", "done")),
+	s := newDeployHarness(t, environmentDoc("eu"), environmentDoc("us"), workflowDoc("hotfix", "", deployState("eu", "done")),
 		workflowDoc("shop", "", approveState("eu, us", "eu"), deployState("eu", "us"), deployState("us", "done")),
 		workflowDoc("signoff", "", deployState("us", "approve"), approveState("us", "done")))
-	signoff, older := s.release("signoff", "v1"), s.release("shop", "v1")
-	s.release("hotfix", "v2")
+	signoff, older := s.startRelease("signoff", "v1"), s.startRelease("shop", "v1")
+	s.startRelease("hotfix", "v2")
 	s.wantRun(older, "", "will be skipped there")
 	s.restartEngine()
-	s.ship("v3")
+	s.releaseAndApprove("v3")
 	s.wantRun(older, events.Superseded, "newer version")
 	s.wantRun(signoff, "", "waits for approval") // no deployment remains
 	s.verifyRecords()
 }
 
 func TestOrder_APersonCanDowngrade(t *testing.T) {
-	s := pipeline(t)
-	s.ship("v4")
-	id := s.release("shop", "v1")
-	if w := s.why(id).Waiting[0]; !slices.Contains(w.Warnings, "This is a downgrade: it removes 3 commits from production.") {
+	s := newPipelineHarness(t)
+	s.releaseAndApprove("v4")
+	id := s.startRelease("shop", "v1")
+	if w := s.explainRun(id).Waiting[0]; !slices.Contains(w.Warnings, "This is a downgrade: it removes 3 commits from production.") {
 		t.Errorf("the approval says %+v", w)
 	}
 	s.approve("li", id)
 	s.wantRun(id, events.Succeeded, "This is a downgrade: it removes 3 commits")
-	if d := s.history("production", false)[0]; d.Commit != s.commit("v1") || d.Order != "older" {
+	if d := s.history("production", false)[0]; d.Commit != s.commitOf("v1") || d.Order != "older" {
 		t.Errorf("the newest deployment is %+v", d)
 	}
 }
 
 func TestOrder_UnknownAncestryAndOtherBranchesDeploy(t *testing.T) {
-	s := direct(t)
-	s.result = func(t *events.Task) *events.Result {
+	s := newDirectDeployHarness(t)
+	s.overrideResult = func(t *events.Task) *events.Result {
 		if t.Kind != "build" {
 			return nil
 		}
-		r := s.build(t)
-		switch s.short(t.With["commit"]) {
+		r := s.buildResult(t)
+		switch s.versionName(t.With["commit"]) {
 		case "v9":
 			r.Facts["branch"] = "feature"
 		case "v1", "v8":
@@ -109,16 +109,16 @@ func TestOrder_UnknownAncestryAndOtherBranchesDeploy(t *testing.T) {
 		}
 		return &r
 	}
-	s.ship("v8")
-	s.wantRun(s.merge("shop", "v1", time.Time{}), events.Succeeded, "is not known to contain")
-	s.ship("v9")
-	s.wantRun(s.merge("shop", "v5", time.Time{}), events.Succeeded, "downgrade")
+	s.releaseAndApprove("v8")
+	s.wantRun(s.publishMerge("shop", "v1", time.Time{}), events.Succeeded, "is not known to contain")
+	s.releaseAndApprove("v9")
+	s.wantRun(s.publishMerge("shop", "v5", time.Time{}), events.Succeeded, "downgrade")
 	s.wantDeployed("production", "v8 v1 v9 v5")
 }
 
 func TestOrder_EventTimeOrdersArtifactsWithoutACommit(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("production"), `apiVersion: penstock/v1
+	s := newDeployHarness(t, environmentDoc("production"), `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: shop}
 spec:
@@ -129,30 +129,30 @@ spec:
     production: {deploy: {environment: production, strategy: recreate, artifact: '${{ inputs.artifact }}'}, next: done}
     done: {final: succeeded}`)
 	sent := time.Now().Add(-time.Hour)
-	s.merge("shop", "v2", sent)
-	s.wantRun(s.merge("shop", "v1", sent.Add(-time.Second)), events.Superseded, "newer version")
-	s.merge("shop", "v3", sent.Add(time.Second))
-	s.rollBack("ana", toProduction)
-	s.wantRun(s.merge("shop", "v3", sent.Add(time.Second)), events.Superseded, "was rolled back")
-	s.wantRun(s.merge("shop", "v1", sent.Add(-time.Second)), events.Superseded, "newer version")
+	s.publishMerge("shop", "v2", sent)
+	s.wantRun(s.publishMerge("shop", "v1", sent.Add(-time.Second)), events.Superseded, "newer version")
+	s.publishMerge("shop", "v3", sent.Add(time.Second))
+	s.rollBack("ana", productionRollback)
+	s.wantRun(s.publishMerge("shop", "v3", sent.Add(time.Second)), events.Superseded, "was rolled back")
+	s.wantRun(s.publishMerge("shop", "v1", sent.Add(-time.Second)), events.Superseded, "newer version")
 	s.wantDeployed("production", "v2 v3 v2")
 }
 
 func TestOrder_RedeliveredEventDoesNotRepeatAnUndoneDeployment(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("production"), workflowDoc("shop", "", canaryState("production", "done")))
-	s.ship("v1")
+	s := newDeployHarness(t, environmentDoc("production"), workflowDoc("shop", "", canaryState("production", "done")))
+	s.releaseAndApprove("v1")
 	sent := time.Now().Add(-time.Hour)
-	s.do("ana", events.VerbCancel, events.CancelRun{ID: "c", Run: s.merge("shop", "v2", sent)}, nil)
-	s.wantRun(s.merge("shop", "v2", sent), events.Superseded, "was rolled back")
-	s.wantRun(s.merge("shop", "v2", time.Now().Add(time.Minute)), "", "step 2")
+	s.mustSucceed("ana", events.VerbCancel, events.CancelRun{ID: "c", Run: s.publishMerge("shop", "v2", sent)}, nil)
+	s.wantRun(s.publishMerge("shop", "v2", sent), events.Superseded, "was rolled back")
+	s.wantRun(s.publishMerge("shop", "v2", time.Now().Add(time.Minute)), "", "step 2")
 }
 
 func TestPromotion_IsCheckedAgainWithTheLock(t *testing.T) {
-	s := pipeline(t, "promotesFrom: staging")
-	s.ship("v1")
-	id := s.release("shop", "v2")
-	s.rollBack("ana", toStaging)
+	s := newPipelineHarness(t, "promotesFrom: staging")
+	s.releaseAndApprove("v1")
+	id := s.startRelease("shop", "v2")
+	s.rollBack("ana", stagingRollback)
 	s.approve("li", id)
 	s.wantRun(id, "", "was rolled back in staging")
 	if e := s.index.Environment("production"); e.Holder != nil {
@@ -160,106 +160,106 @@ func TestPromotion_IsCheckedAgainWithTheLock(t *testing.T) {
 	}
 	s.wantDeployed("production", "v1")
 
-	s.release("shop", "v2") // a later successful deployment restores it
+	s.startRelease("shop", "v2") // a later successful deployment restores it
 	s.wantRun(id, events.Succeeded, "")
 	s.verifyRecords()
 }
 
 func TestOrder_ALaterCommitMayHaveARolledBackDigest(t *testing.T) {
-	s := direct(t)
-	s.result = func(t *events.Task) *events.Result {
-		if t.Kind != "build" || t.With["commit"] == s.commit("v1") {
+	s := newDirectDeployHarness(t)
+	s.overrideResult = func(t *events.Task) *events.Result {
+		if t.Kind != "build" || t.With["commit"] == s.commitOf("v1") {
 			return nil
 		}
-		r := s.build(t)
-		r.Outputs["digest"] = s.digest("v3") // these commits have the same content
+		r := s.buildResult(t)
+		r.Outputs["digest"] = s.digestOf("v3") // these commits have the same content
 		return &r
 	}
-	s.ship("v1", "v3")
-	s.rollBack("ana", toProduction)
-	s.wantRun(s.merge("shop", "v2", time.Now().Add(time.Minute)), events.Superseded, "rolled back")
-	s.wantRun(s.merge("shop", "v4", time.Time{}), events.Succeeded, "")
+	s.releaseAndApprove("v1", "v3")
+	s.rollBack("ana", productionRollback)
+	s.wantRun(s.publishMerge("shop", "v2", time.Now().Add(time.Minute)), events.Superseded, "rolled back")
+	s.wantRun(s.publishMerge("shop", "v4", time.Time{}), events.Succeeded, "")
 }
 
 func TestPromotion_NeedsTheStatesAfterTheDeploymentToSucceed(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "", deployState("production", "done")),
+	s := newDeployHarness(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "", deployState("production", "done")),
 		workflowDoc("shop", "", deployState("staging", "smoke"), commandState("smoke", "staging", "done")))
-	s.result = func(t *events.Task) *events.Result {
-		return map[string]*events.Result{"smoke": failure("exit")}[t.State]
+	s.overrideResult = func(t *events.Task) *events.Result {
+		return map[string]*events.Result{"smoke": failedResult("exit")}[t.State]
 	}
-	failed := s.release("shop", "v1")
-	promote := s.release("promote", "v1")
+	failed := s.startRelease("shop", "v1")
+	promote := s.startRelease("promote", "v1")
 	s.wantRun(promote, "", "a state failed after")
-	s.result = nil
+	s.overrideResult = nil
 	s.restart("ana", "staging") // repeats no test
 	s.wantRun(promote, "", "a state failed after")
-	s.do("ana", events.VerbRetry, events.RetryRun{ID: "r", Run: failed}, nil)
+	s.mustSucceed("ana", events.VerbRetry, events.RetryRun{ID: "r", Run: failed}, nil)
 	s.wantRun(promote, events.Succeeded, "")
 	s.verifyRecords()
 }
 
 func TestPromotion_NeedsAResultThatATransitionAccepts(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "", deployState("production", "done")),
+	s := newDeployHarness(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "", deployState("production", "done")),
 		workflowDoc("shop", "", deployState("staging", "suite"),
 			`suite: {task: test, environment: staging, with: {repository: /shop, commit: c}, transitions: [{when: 'outcome == "succeeded" && suite.failed == 0', to: done}, {to: stopped}]}`))
 	failed := 2
-	s.result = func(t *events.Task) *events.Result {
+	s.overrideResult = func(t *events.Task) *events.Result {
 		outputs := map[string]any{"passed": 5, "failed": failed, "skipped": 0, "durationMs": 1, "coverage": 0.5, "failures": []string{}}
 		return map[string]*events.Result{"suite": {Outcome: events.Succeeded, Outputs: outputs}}[t.State]
 	}
-	s.wantRun(s.release("shop", "v1"), events.Failed, "")
-	promote := s.release("promote", "v1")
+	s.wantRun(s.startRelease("shop", "v1"), events.Failed, "")
+	promote := s.startRelease("promote", "v1")
 	s.wantRun(promote, "", "a state failed after")
 	failed = 0
-	s.wantRun(s.release("shop", "v1"), events.Succeeded, "")
+	s.wantRun(s.startRelease("shop", "v1"), events.Succeeded, "")
 	s.wantRun(promote, events.Succeeded, "")
 	s.verifyRecords()
 }
 
 func TestPromotion_ReplacedDuringSoakTimeNamesAWayOut(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: {environments: [staging], soak: 1h}", "breakGlass: {roles: [oncall]}"),
+	s := newDeployHarness(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: {environments: [staging], soak: 1h}", "breakGlass: {roles: [oncall]}"),
 		workflowDoc("shop", "", deployState("staging", "production"), deployState("production", "done")))
-	older, newer := s.release("shop", "v1"), s.release("shop", "v2")
-	if w := s.why(older).Waiting[0]; !slices.Contains(w.Next, "penstock cancel "+older) {
+	older, newer := s.startRelease("shop", "v1"), s.startRelease("shop", "v2")
+	if w := s.explainRun(older).Waiting[0]; !slices.Contains(w.Next, "penstock cancel "+older) {
 		t.Errorf("why says %+v", w)
 	}
-	s.do("jonas", events.VerbBreakGlass, events.BreakGlass{ID: "g", Run: newer, Environment: "production", Reason: "urgent"}, nil)
+	s.mustSucceed("jonas", events.VerbBreakGlass, events.BreakGlass{ID: "g", Run: newer, Environment: "production", Reason: "urgent"}, nil)
 	s.wantRun(older, events.Superseded, "newer version")
 }
 
 func TestMarks_KeepADigestOut(t *testing.T) {
-	s := pipeline(t)
-	runs := s.ship("v1", "v2", "v3")
+	s := newPipelineHarness(t)
+	runs := s.releaseAndApprove("v1", "v2", "v3")
 	mark := func(version string) events.MarkArtifact {
-		return events.MarkArtifact{ID: s.id(), Artifact: s.digest(version)[:19], Reason: "corrupts orders"}
+		return events.MarkArtifact{ID: s.nextRequestID(), Artifact: s.digestOf(version)[:19], Reason: "corrupts orders"}
 	}
-	s.rejects("dev", events.VerbArtifactMark, mark("v2"), events.CodeDenied, "environment.hold")
-	s.do("tess", events.VerbArtifactMark, mark("v2"), nil) // only for staging
-	if got := s.rollBack("ana", toStaging).Plan.Target.Commit; got != s.commit("v1") {
-		t.Errorf("staging was rolled back to %s", s.short(got))
+	s.wantRejected("dev", events.VerbArtifactMark, mark("v2"), events.CodeDenied, "environment.hold")
+	s.mustSucceed("tess", events.VerbArtifactMark, mark("v2"), nil) // only for staging
+	if got := s.rollBack("ana", stagingRollback).Plan.Target.Commit; got != s.commitOf("v1") {
+		t.Errorf("staging was rolled back to %s", s.versionName(got))
 	}
-	s.rejects("ana", events.VerbEnvRollback, events.RollbackEnvironment{ID: "r", Environment: "staging", To: runs[1]}, events.CodeConflict, "corrupts orders")
-	s.approve("li", s.rollBack("ana", toProduction).Run.ID)
+	s.wantRejected("ana", events.VerbEnvRollback, events.RollbackEnvironment{ID: "r", Environment: "staging", To: runs[1]}, events.CodeConflict, "corrupts orders")
+	s.approve("li", s.rollBack("ana", productionRollback).Run.ID)
 	s.wantDeployed("production", "v1 v2 v3 v2")
 
-	waiting := s.release("shop", "v4")
-	s.do("ana", events.VerbArtifactMark, mark("v4"), nil)
+	waiting := s.startRelease("shop", "v4")
+	s.mustSucceed("ana", events.VerbArtifactMark, mark("v4"), nil)
 	s.restartEngine()
 	s.wantRun(waiting, "", "marked it as bad")
 	s.approve("li", waiting)
 	s.wantRun(waiting, events.Failed, "ana marked it as bad (corrupts orders)")
 	s.wantRun(s.restart("ana", "staging").Run.ID, events.Succeeded, "")
 
-	unmark := events.UnmarkArtifact{ID: "u", Artifact: s.digest("v4")}
-	s.rejects("tess", events.VerbArtifactUnmark, unmark, events.CodeDenied, "may not hold")
-	s.do("li", events.VerbArtifactUnmark, unmark, nil)
-	s.do("ana", events.VerbRetry, events.RetryRun{ID: "r", Run: waiting}, nil)
+	unmark := events.UnmarkArtifact{ID: "u", Artifact: s.digestOf("v4")}
+	s.wantRejected("tess", events.VerbArtifactUnmark, unmark, events.CodeDenied, "may not hold")
+	s.mustSucceed("li", events.VerbArtifactUnmark, unmark, nil)
+	s.mustSucceed("ana", events.VerbRetry, events.RetryRun{ID: "r", Run: waiting}, nil)
 	s.wantDeployed("production", "v1 v2 v3 v2 v4")
 	var marks events.ArtifactMarks
-	if s.do("dev", events.VerbArtifactMarks, nil, &marks); len(marks.Marks) != 1 || !slices.Equal(marks.Marks[0].Environments, []string{"staging"}) {
+	if s.mustSucceed("dev", events.VerbArtifactMarks, nil, &marks); len(marks.Marks) != 1 || !slices.Equal(marks.Marks[0].Environments, []string{"staging"}) {
 		t.Errorf("the marks are %+v", marks)
 	}
 	s.verifyRecords()
@@ -267,11 +267,11 @@ func TestMarks_KeepADigestOut(t *testing.T) {
 
 func TestMarks_StopACanaryAndNeverItsUndo(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("production"), workflowDoc("shop", "", canaryState("production", "done")))
-	s.ship("v1")
-	canary := s.release("shop", "v2")
+	s := newDeployHarness(t, environmentDoc("production"), workflowDoc("shop", "", canaryState("production", "done")))
+	s.releaseAndApprove("v1")
+	canary := s.startRelease("shop", "v2")
 	for _, v := range []string{"v1", "v2"} {
-		s.do("ana", events.VerbArtifactMark, events.MarkArtifact{ID: s.id(), Artifact: s.digest(v), Reason: "leaks"}, nil)
+		s.mustSucceed("ana", events.VerbArtifactMark, events.MarkArtifact{ID: s.nextRequestID(), Artifact: s.digestOf(v), Reason: "leaks"}, nil)
 	}
 	s.approve("li", canary)
 	s.wantRun(canary, events.Failed, "marked it as bad")
@@ -280,49 +280,49 @@ func TestMarks_StopACanaryAndNeverItsUndo(t *testing.T) {
 
 func TestDeployed_FailsIfNothingIsLive(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "",
+	s := newDeployHarness(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "",
 		`promote: {deploy: {environment: production, strategy: recreate, artifact: '${{ deployed("staging").artifact }}'}, next: done}`))
-	s.wantRun(s.release("promote", "v1"), events.Failed, "staging had no such artifact")
+	s.wantRun(s.startRelease("promote", "v1"), events.Failed, "staging had no such artifact")
 	s.verifyRecords()
 }
 
 func TestDeployed_IsFixedAtItsFirstRead(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("shop", "", deployState("staging", "done")),
+	s := newDeployHarness(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("shop", "", deployState("staging", "done")),
 		workflowDoc("promote", "", approveState("production", "deployed"),
 			`deployed: {deploy: {environment: production, strategy: recreate, artifact: '${{ deployed("staging").artifact }}'}, next: done, onFail: stopped}`))
-	s.ship("v1", "v2")
-	first := s.release("promote", "v9")
-	s.ship("v5")
+	s.releaseAndApprove("v1", "v2")
+	first := s.startRelease("promote", "v9")
+	s.releaseAndApprove("v5")
 	s.approve("li", first)
 	s.wantDeployed("production", "v2")
 
 	var list events.Environments
 	var comparison events.EnvironmentComparison
-	s.do("dev", events.VerbEnvironments, nil, &list)
-	s.do("dev", events.VerbEnvCompare, events.CompareEnvironments{Environment: "staging", With: "production"}, &comparison)
+	s.mustSucceed("dev", events.VerbEnvironments, nil, &list)
+	s.mustSucceed("dev", events.VerbEnvCompare, events.CompareEnvironments{Environment: "staging", With: "production"}, &comparison)
 	if behind, ahead := list.Environments[0].Behind[0].Artifacts[0], comparison.Artifacts[0]; behind.Relation != events.RelationBehind || behind.Commits != 3 ||
 		ahead.Relation != events.RelationAhead || ahead.Commits != 3 {
 		t.Errorf("production is %+v, and staging %+v", behind, ahead)
 	}
 
-	second := s.release("promote", "v9")
-	s.rollBack("ana", toStaging)
+	second := s.startRelease("promote", "v9")
+	s.rollBack("ana", stagingRollback)
 	s.approve("li", second)
 	s.wantRun(second, "", "was rolled back in staging") // the read proves nothing
 	s.verifyRecords()
 }
 
 func TestHistory_RecordsWhetherAFailureServedTraffic(t *testing.T) {
-	s := direct(t)
-	s.ship("v1")
+	s := newDirectDeployHarness(t)
+	s.releaseAndApprove("v1")
 	for _, served := range []bool{false, true} {
-		s.result = func(t *events.Task) *events.Result {
-			r := failure("crashed")
+		s.overrideResult = func(t *events.Task) *events.Result {
+			r := failedResult("crashed")
 			r.Facts = map[string]any{"undone": true, events.FactServed: served}
 			return map[string]*events.Result{"deploy": r}[t.Kind]
 		}
-		s.release("shop", "v2")
+		s.startRelease("shop", "v2")
 		if d := s.history("production", true)[0]; d.Status != events.DeploymentFailed || d.Served != served || d.EndedAt == nil {
 			t.Errorf("served %v: the newest deployment is %+v", served, d)
 		}

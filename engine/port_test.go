@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestAPortThatWasLeftOpenIsTheSameAtTheNextStart(t *testing.T) {
+func TestListen_ReusesRandomPortAfterRestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	addresses := func() (nats, http string) {

@@ -7,7 +7,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const revealing = `apiVersion: penstock/v1
+const flagReleaseYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: reveal}
 spec:
@@ -31,22 +31,22 @@ metadata: {name: people}
 spec: {roles: {owner: {users: [ana]}}}
 `
 
-// Without any worker users get a flag, one run at a time, and a cancel takes back
-// what has not come to all of them.
-func TestARunGivesUsersAFlag(t *testing.T) {
+// A flag is released without any worker, by one run at a time. Canceling a run
+// reverts a partial rollout.
+func TestFlagRelease_RollsOutAndRevertsOnCancel(t *testing.T) {
 	t.Parallel()
-	m := alone(t)
+	m := startStandalone(t)
 	var done events.Applied
-	m.asks(t, events.VerbApply, events.Apply{ID: "a", Files: []events.SourceFile{{Name: "d.yaml", Content: revealing}}}, &done)
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "a", Files: []events.SourceFile{{Name: "d.yaml", Content: flagReleaseYAML}}}, &done)
 	if len(done.Problems) > 0 {
 		t.Fatal(done.Text)
 	}
 	var first, second events.RunView
-	m.asks(t, events.VerbStart, events.StartRun{ID: "1", Workflow: "reveal"}, &first)
+	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "1", Workflow: "reveal"}, &first)
 	waits := func(run, what string) func() bool {
 		return func() bool {
 			var v events.RunView
-			m.asks(t, events.VerbGet, events.GetRun{Run: run}, &v)
+			m.mustRequest(t, events.VerbGet, events.GetRun{Run: run}, &v)
 			return v.Outcome == what || slices.ContainsFunc(v.Waiting, func(w events.WaitReason) bool { return w.What == what })
 		}
 	}
@@ -57,25 +57,25 @@ func TestARunGivesUsersAFlag(t *testing.T) {
 			t.Errorf("%d %% of users have the flag, not %d %%", got, percent)
 		}
 	}
-	soon(t, "people are asked at the second step", waits(first.ID, "approval"))
-	m.asks(t, events.VerbStart, events.StartRun{ID: "2", Workflow: "reveal"}, &second)
-	soon(t, "the other run waits for the flag", waits(second.ID, "lock"))
+	eventually(t, "people are asked at the second step", waits(first.ID, "approval"))
+	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "2", Workflow: "reveal"}, &second)
+	eventually(t, "the other run waits for the flag", waits(second.ID, "lock"))
 	users(30)
-	m.asks(t, events.VerbCancel, events.CancelRun{ID: "c", Run: first.ID}, nil)
-	soon(t, "the first run has ended", waits(first.ID, events.Cancelled))
-	soon(t, "the second run has the flag", waits(second.ID, "approval"))
+	m.mustRequest(t, events.VerbCancel, events.CancelRun{ID: "c", Run: first.ID}, nil)
+	eventually(t, "the first run has ended", waits(first.ID, events.Cancelled))
+	eventually(t, "the second run has the flag", waits(second.ID, "approval"))
 	users(30)
-	m.asks(t, events.VerbCancel, events.CancelRun{ID: "d", Run: second.ID}, nil)
-	soon(t, "the second run has ended", waits(second.ID, events.Cancelled))
+	m.mustRequest(t, events.VerbCancel, events.CancelRun{ID: "d", Run: second.ID}, nil)
+	eventually(t, "the second run has ended", waits(second.ID, events.Cancelled))
 	users(0)
 	var report events.Report
-	m.asks(t, events.VerbAuditReport, events.ReadReport{}, &report)
+	m.mustRequest(t, events.VerbAuditReport, events.ReadReport{}, &report)
 	if c := report.Changes; len(c) != 2 || c[0].Run != first.ID || c[0].Kind != events.ChangeRelease || c[0].Flag != "new-checkout" || c[0].Environment != "production" || c[0].Result != "undone" {
 		t.Errorf("auditors read %+v", c)
 	}
 	for _, run := range []string{first.ID, second.ID} {
 		var v events.Verification
-		if m.asks(t, events.VerbVerify, events.GetRun{Run: run}, &v); !v.OK {
+		if m.mustRequest(t, events.VerbVerify, events.GetRun{Run: run}, &v); !v.OK {
 			t.Errorf("its records, decided again, say something else: %v", v.Problems)
 		}
 	}

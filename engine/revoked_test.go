@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-const askingTwo = `apiVersion: penstock/v1
+const twoLeadsYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: asking}
 spec:
@@ -30,14 +30,14 @@ spec:
   permissions: [{roles: [lead], allow: [run.approve, run.read]}]
 `
 
-// On a NATS server apart the login of somebody who has left is its own
-// configuration: the engine does nothing for that person all the same.
-func TestWhoWasRevokedIsOutOnAServerApart(t *testing.T) {
+// An external NATS server keeps accepting a revoked user's login, but the engine
+// still rejects that user.
+func TestExternalServer_RejectsRevokedUser(t *testing.T) {
 	t.Parallel()
-	m := join(t, natsApart(t), "a")
-	m.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: askingTwo}}}, nil)
+	m := startEngineAndWait(t, startExternalNATS(t), "a")
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: twoLeadsYAML}}}, nil)
 	var r events.RunView
-	m.asks(t, events.VerbStart, events.StartRun{ID: "s", Workflow: "asking"}, &r)
+	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "s", Workflow: "asking"}, &r)
 	marta, err := bus.Connect(t.Context(), &bus.Credential{URL: m.Info().NATS, Kind: bus.KindUser, Name: "marta", User: "marta", Password: "pmarta-secret"})
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +47,7 @@ func TestWhoWasRevokedIsOutOnAServerApart(t *testing.T) {
 		t.Fatal(err)
 	}
 	var done events.Revoked
-	m.asks(t, events.VerbAuthRevoke, events.RevokePrincipal{Kind: bus.KindUser, Name: "marta"}, &done)
+	m.mustRequest(t, events.VerbAuthRevoke, events.RevokePrincipal{Kind: bus.KindUser, Name: "marta"}, &done)
 	if left := strings.Join(done.Left, "\n"); !strings.Contains(left, "nats.conf") || !strings.Contains(left, "the role lead in the Roles document people") {
 		t.Errorf("what is to be done still: %q", left)
 	}
@@ -55,29 +55,30 @@ func TestWhoWasRevokedIsOutOnAServerApart(t *testing.T) {
 		t.Errorf("marta approves: %v", err)
 	}
 	var why events.WhyView
-	m.asks(t, events.VerbWhy, events.GetRun{Run: r.ID}, &why)
+	m.mustRequest(t, events.VerbWhy, events.GetRun{Run: r.ID}, &why)
 	if len(why.Waiting) != 1 || !slices.Equal(why.Waiting[0].Can, []string{"li"}) || !slices.Contains(why.Waiting[0].Cannot, "marta has no credential") {
 		t.Errorf("who could approve: %+v", why.Waiting)
 	}
 }
 
-// Every engine knows of a revocation when it is answered, and looks at every
-// request. While a clock is in doubt, what has ended by either time has ended.
-func TestAnEndedCredentialIsOutOnAServerApart(t *testing.T) {
+// Every engine knows of a revocation by the time it is confirmed, and checks each
+// request. While the clock is in doubt, a credential counts as expired if either
+// time says so.
+func TestExternalServer_RejectsExpiredCredential(t *testing.T) {
 	t.Parallel()
-	external := natsApart(t)
+	external := startExternalNATS(t)
 	var step atomic.Int64
 	begun := time.Now()
-	a := join(t, external, "a", func(e *Engine) {
-		e.wall = func() time.Time { return time.Now().Add(time.Duration(step.Load())) }
-		e.mono = func() time.Duration { return time.Since(begun) }
+	a := startEngineAndWait(t, external, "a", func(e *Engine) {
+		e.wallClock = func() time.Time { return time.Now().Add(time.Duration(step.Load())) }
+		e.monotonicClock = func() time.Duration { return time.Since(begun) }
 	})
 	marta, err := bus.Connect(t.Context(), &bus.Credential{URL: a.Info().NATS, Kind: bus.KindUser, Name: "marta", User: "marta", Password: "pmarta-secret"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer marta.Close()
-	a.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: askingTwo}}}, nil)
+	a.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: twoLeadsYAML}}}, nil)
 	ended := func() bool {
 		t.Helper()
 		_, err := marta.Request(t.Context(), events.VerbEvents, events.ReadEvents{End: true}, nil)
@@ -87,7 +88,7 @@ func TestAnEndedCredentialIsOutOnAServerApart(t *testing.T) {
 		return err != nil
 	}
 	var c bus.Credential
-	a.asks(t, events.VerbAuthAdd, events.AddPrincipal{Kind: bus.KindUser, Name: "marta", Lifetime: events.Lifetime{Lasts: time.Hour.Milliseconds()}}, &c)
+	a.mustRequest(t, events.VerbAuthAdd, events.AddPrincipal{Kind: bus.KindUser, Name: "marta", Lifetime: events.Lifetime{Lasts: time.Hour.Milliseconds()}}, &c)
 	if ended() {
 		t.Error("it ends too early")
 	}
@@ -99,20 +100,20 @@ func TestAnEndedCredentialIsOutOnAServerApart(t *testing.T) {
 	if ended() {
 		t.Error("a clock that was ahead has ended it for good")
 	}
-	a.asks(t, events.VerbAuthRenew, events.RenewPrincipal{Kind: bus.KindUser, Name: "marta", SameSecret: true, Lifetime: events.Lifetime{Lasts: 1}}, nil)
-	soon(t, "it ends", ended)
+	a.mustRequest(t, events.VerbAuthRenew, events.RenewPrincipal{Kind: bus.KindUser, Name: "marta", SameSecret: true, Lifetime: events.Lifetime{Lasts: 1}}, nil)
+	eventually(t, "it ends", ended)
 	step.Store(-int64(time.Hour))
 	if !ended() {
 		t.Error("a clock that steps back brings it back")
 	}
 	step.Store(0)
 
-	b := join(t, external, "b")
-	a.asks(t, events.VerbAuthRenew, events.RenewPrincipal{Kind: bus.KindUser, Name: "marta", Lifetime: events.Lifetime{Endless: true}}, &c)
+	b := startEngineAndWait(t, external, "b")
+	a.mustRequest(t, events.VerbAuthRenew, events.RenewPrincipal{Kind: bus.KindUser, Name: "marta", Lifetime: events.Lifetime{Endless: true}}, &c)
 	if _, ok := b.broker.AuthenticateToken(c.Token); !ok {
 		t.Error("the other engine does not know the new secret when it is given")
 	}
-	a.asks(t, events.VerbAuthRevoke, events.RevokePrincipal{Kind: bus.KindUser, Name: "marta"}, nil)
+	a.mustRequest(t, events.VerbAuthRevoke, events.RevokePrincipal{Kind: bus.KindUser, Name: "marta"}, nil)
 	if _, ok := b.broker.AuthenticateToken(c.Token); ok {
 		t.Error("the other engine does not know of the revocation when it is answered")
 	}

@@ -19,29 +19,31 @@ import (
 )
 
 var (
-	toStaging    = events.RollbackEnvironment{ID: "rejected", Environment: "staging"}
-	toProduction = events.RollbackEnvironment{ID: "rejected", Environment: "production"}
+	stagingRollback    = events.RollbackEnvironment{ID: "rejected", Environment: "staging"}
+	productionRollback = events.RollbackEnvironment{ID: "rejected", Environment: "production"}
 )
 
-// pipeline deploys to staging, and after an approval to production.
-func pipeline(t *testing.T, production ...string) *site {
+// newPipelineHarness returns a harness that deploys to staging and, after an
+// approval, to production.
+func newPipelineHarness(t *testing.T, production ...string) *deployHarness {
 	t.Parallel()
-	return newSite(t, environmentDoc("staging"), environmentDoc("production", production...),
+	return newDeployHarness(t, environmentDoc("staging"), environmentDoc("production", production...),
 		workflowDoc("shop", "", deployState("staging", "approve"), approveState("production", "production"), deployState("production", "done")))
 }
 
-// direct deploys to production without an approval.
-func direct(t *testing.T, production ...string) *site {
+// newDirectDeployHarness returns a harness that deploys to production without an
+// approval.
+func newDirectDeployHarness(t *testing.T, production ...string) *deployHarness {
 	t.Parallel()
-	return newSite(t, environmentDoc("production", production...), workflowDoc("shop", "", deployState("production", "done")))
+	return newDeployHarness(t, environmentDoc("production", production...), workflowDoc("shop", "", deployState("production", "done")))
 }
 
-// ship releases versions of shop and approves each one that asks.
-func (s *site) ship(versions ...string) (runs []string) {
+// releaseAndApprove releases versions of shop, approving each one if necessary.
+func (s *deployHarness) releaseAndApprove(versions ...string) (runs []string) {
 	s.t.Helper()
 	for _, v := range versions {
-		id := s.release("shop", v)
-		for s.state(id).Open != nil {
+		id := s.startRelease("shop", v)
+		for s.runState(id).Open != nil {
 			s.approve("ana", id)
 		}
 		s.wantRun(id, events.Succeeded, "")
@@ -52,15 +54,15 @@ func (s *site) ship(versions ...string) (runs []string) {
 
 func TestRollback_IsANewRunThatChangesOneEnvironment(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("staging"), environmentDoc("eu"), environmentDoc("us"),
+	s := newDeployHarness(t, environmentDoc("staging"), environmentDoc("eu"), environmentDoc("us"),
 		workflowDoc("shop", "finally: [{task: command, with: {run: [clean]}}]", commandState("migrate", "staging", "staging"), deployState("staging", "regions"),
 			`regions: {forEach: {in: "['eu', 'us']", as: region, do: {deploy: {environment: '${{ region }}', strategy: recreate, artifact: '${{ build.digest }}',
               with: {env: {REGION: '${{ region }}', NAME: '${{ env.name }}'}}}}}, next: announce, onFail: stopped}`,
 			"announce: {task: command, with: {run: [announce]}, next: done, onFail: stopped}"))
-	first := s.ship("v1", "v2")[0]
-	records, tasks := s.why(first).Run.Records, len(s.started)
+	first := s.releaseAndApprove("v1", "v2")[0]
+	records, tasks := s.explainRun(first).Run.Records, len(s.started)
 
-	staging := s.rollBack("tess", toStaging).Run.ID
+	staging := s.rollBack("tess", stagingRollback).Run.ID
 	eu := s.rollBack("tess", events.RollbackEnvironment{Environment: "eu"}).Run.ID
 	s.restart("tess", "staging")
 
@@ -74,13 +76,13 @@ func TestRollback_IsANewRunThatChangesOneEnvironment(t *testing.T) {
 		!reflect.DeepEqual(got[1].With["env"], map[string]any{"REGION": "eu", "NAME": "eu"}) {
 		t.Errorf("got the tasks %+v, want only the three deployments", got)
 	}
-	if got := s.why(first).Run.Records; got != records {
+	if got := s.explainRun(first).Run.Records; got != records {
 		t.Errorf("the original run has %d records, had %d", got, records)
 	}
-	if view := s.why(staging).Run; view.RequestedBy != "tess" || view.Redeploy != events.KindRollback || view.Workflow != "shop" {
+	if view := s.explainRun(staging).Run; view.RequestedBy != "tess" || view.Redeploy != events.KindRollback || view.Workflow != "shop" {
 		t.Errorf("the rollback is %+v", view)
 	}
-	if report := s.evidence(t, eu); !report.OK {
+	if report := s.exportAndVerify(t, eu); !report.OK {
 		t.Errorf("the evidence of the rollback: %+v", report)
 	}
 	s.verifyRecords()
@@ -92,29 +94,29 @@ func TestRollback_ReusesSettingsAndReadsTheCurrentEnvironment(t *testing.T) {
 		return workflowDoc("shop", "", `production: {deploy: {environment: production, strategy: rolling, artifact: '${{ build.digest }}',
           with: {args: `+args+`, env: {DB: '${{ env.config.db }}', TOKEN: '${{ inputs.token }}', KEY: 'secret:key'}}}, secrets: [key], pool: edge, next: done, onFail: stopped}`)
 	}
-	s := newSite(t, environmentDoc("production", "config: {db: old}", "secrets: {key: 'env:OLD'}"), deploy(`['${{ inputs.mode }}', '${{ run.id }}']`))
-	first := s.release("shop", "v1", "mode", "fast", "token", "first-token")
+	s := newDeployHarness(t, environmentDoc("production", "config: {db: old}", "secrets: {key: 'env:OLD'}"), deploy(`['${{ inputs.mode }}', '${{ run.id }}']`))
+	first := s.startRelease("shop", "v1", "mode", "fast", "token", "first-token")
 	s.apply(environmentDoc("production", "config: {db: new}", "secrets: {key: 'env:NEW'}"), deploy("[changed]"))
 	var list events.Environments
-	if s.do("ana", events.VerbEnvironments, nil, &list); !list.Environments[0].RestartDue {
+	if s.mustSucceed("ana", events.VerbEnvironments, nil, &list); !list.Environments[0].RestartDue {
 		t.Error("no restart is due after the environment changed")
 	}
-	s.release("shop", "v2", "token", "second-token")
+	s.startRelease("shop", "v2", "token", "second-token")
 
 	var needed events.SecretsNeeded
-	if a := s.try("ana", events.VerbEnvRollback, toProduction, &needed); !slices.Equal(needed.Secrets, []string{"token"}) {
+	if a := s.tryRequest("ana", events.VerbEnvRollback, productionRollback, &needed); !slices.Equal(needed.Secrets, []string{"token"}) {
 		t.Fatalf("without the secret input: %+v", a)
 	}
 	s.rollBack("ana", events.RollbackEnvironment{Environment: "production", Secrets: map[string]string{"token": "third-token"}})
 
-	got := s.done[len(s.done)-1]
-	want := map[string]any{"artifact": s.digest("v1"), "strategy": "rolling", "args": []any{"fast", first}, "env": map[string]any{"DB": "new", "TOKEN": "third-token", "KEY": "secret:key"}}
+	got := s.deployed[len(s.deployed)-1]
+	want := map[string]any{"artifact": s.digestOf("v1"), "strategy": "rolling", "args": []any{"fast", first}, "env": map[string]any{"DB": "new", "TOKEN": "third-token", "KEY": "secret:key"}}
 	if !reflect.DeepEqual(got.With, want) || got.Pool != "edge" || got.Environment.Secrets["key"] != "env:NEW" {
 		t.Errorf("got %v in pool %s with %v, want %v", got.With, got.Pool, got.Environment.Secrets, want)
 	}
 	var log json.RawMessage
-	soon(t, "the audit log has the rollback", func() bool {
-		s.asks(t, events.VerbAuditLog, events.ReadAudit{}, &log)
+	eventually(t, "the audit log has the rollback", func() bool {
+		s.mustRequest(t, events.VerbAuditLog, events.ReadAudit{}, &log)
 		return strings.Contains(string(log), events.VerbEnvRollback)
 	})
 	if strings.Contains(string(log), "third-token") {
@@ -125,52 +127,52 @@ func TestRollback_ReusesSettingsAndReadsTheCurrentEnvironment(t *testing.T) {
 
 func TestRollback_MovesAllTrafficAndSkipsPromotion(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("staging"), environmentDoc("production"), workflowDoc("shop", "", canaryState("production", "done")))
-	s.ship("v1", "v2")
+	s := newDeployHarness(t, environmentDoc("staging"), environmentDoc("production"), workflowDoc("shop", "", canaryState("production", "done")))
+	s.releaseAndApprove("v1", "v2")
 	s.apply(environmentDoc("production", "promotesFrom: {environments: [staging], soak: 1h}"))
-	s.wantRun(s.rollBack("ana", toProduction).Run.ID, events.Succeeded, "")
+	s.wantRun(s.rollBack("ana", productionRollback).Run.ID, events.Succeeded, "")
 	s.wantDeployed("production", "v1@10 v1@100 v2@10 v2@100 v1@100")
 }
 
 func TestRollback_OvertakesKeysAndTheQueue(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("production"), workflowDoc("shop", "concurrency: {key: shop, policy: supersede}", deployState("production", "done")),
+	s := newDeployHarness(t, environmentDoc("production"), workflowDoc("shop", "concurrency: {key: shop, policy: supersede}", deployState("production", "done")),
 		workflowDoc("job", "", commandState("backup", "production", "done")))
-	s.ship("v1", "v2")
-	s.slow = func(t *events.Task) bool { return t.State == "backup" }
-	job := s.release("job", "v2")
-	s.release("shop", "v3") // has the key, and waits for the lock
-	started := s.rollBack("ana", toProduction)
-	s.release("shop", "v4")
+	s.releaseAndApprove("v1", "v2")
+	s.leaveRunning = func(t *events.Task) bool { return t.State == "backup" }
+	job := s.startRelease("job", "v2")
+	s.startRelease("shop", "v3") // has the key, and waits for the lock
+	started := s.rollBack("ana", productionRollback)
+	s.startRelease("shop", "v4")
 	if len(started.Plan.Blockers) != 1 || !strings.Contains(started.Plan.Blockers[0], job) {
 		t.Errorf("the blockers are %q, want run %s", started.Plan.Blockers, job)
 	}
 	s.wantRun(job, "", "") // a task that runs once is not interrupted
-	s.slow = nil
-	s.settle()
+	s.leaveRunning = nil
+	s.runUntilIdle()
 	s.wantDeployed("production", "v1 v2 v1 v3 v4")
 }
 
 func TestRollback_CancelsACanaryOnceApproved(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("staging"), environmentDoc("production"), workflowDoc("shop", "onCancel: undo",
+	s := newDeployHarness(t, environmentDoc("staging"), environmentDoc("production"), workflowDoc("shop", "onCancel: undo",
 		deployState("staging", "approve"), approveState("production", "production"), canaryState("production", "done"),
 		"undo: {compensate: [staging, production], next: stopped, onFail: stopped}"))
-	s.ship("v1", "v2")
-	s.slow = func(t *events.Task) bool { return t.With["weight"] == 10.0 }
-	canary := s.release("shop", "v3")
+	s.releaseAndApprove("v1", "v2")
+	s.leaveRunning = func(t *events.Task) bool { return t.With["weight"] == 10.0 }
+	canary := s.startRelease("shop", "v3")
 	s.approve("ana", canary)
 
-	started := s.rollBack("ana", toProduction)
-	if p := started.Plan; p.Cancels != canary || p.Target.Artifact != s.digest("v2") || p.Current.Status != events.DeploymentInProgress {
+	started := s.rollBack("ana", productionRollback)
+	if p := started.Plan; p.Cancels != canary || p.Target.Artifact != s.digestOf("v2") || p.Current.Status != events.DeploymentInProgress {
 		t.Errorf("the plan is %+v", p)
 	}
 	s.approve("li", started.Run.ID)
-	if st := s.state(canary); st.Cancel != nil || st.Tasks[0].Status != "running" {
+	if st := s.runState(canary); st.Cancel != nil || st.Tasks[0].Status != "running" {
 		t.Errorf("the running step of the canary was interrupted: %+v", st.Tasks[0])
 	}
-	s.slow = nil
-	s.settle()
+	s.leaveRunning = nil
+	s.runUntilIdle()
 
 	s.wantRun(canary, events.Cancelled, "rollback "+started.Run.ID)
 	s.wantRun(started.Run.ID, events.Succeeded, "")
@@ -182,16 +184,16 @@ func TestRollback_CancelsACanaryOnceApproved(t *testing.T) {
 
 func TestRollback_LeavesACanaryAloneUntilItMayEnter(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("production"), workflowDoc("shop", "", approveState("production", "production"), canaryState("production", "done")))
-	s.ship("v1")
-	canary := s.release("shop", "v2")
+	s := newDeployHarness(t, environmentDoc("production"), workflowDoc("shop", "", approveState("production", "production"), canaryState("production", "done")))
+	s.releaseAndApprove("v1")
+	canary := s.startRelease("shop", "v2")
 	s.approve("ana", canary)
-	s.do("ana", events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "production"}, nil)
-	rollback := s.rollBack("ana", toProduction).Run.ID
+	s.mustSucceed("ana", events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "production"}, nil)
+	rollback := s.rollBack("ana", productionRollback).Run.ID
 	s.wantRun(canary, "", "step 2")
 	s.approve("li", rollback)
 	s.wantRun(canary, "", "step 2")
-	s.do("ana", events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "production"}, nil)
+	s.mustSucceed("ana", events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "production"}, nil)
 	s.wantRun(canary, events.Cancelled, "")
 	s.wantRun(rollback, events.Succeeded, "")
 }
@@ -204,9 +206,9 @@ func TestRollback_CancelsOnlyTheCanaryInItsEnvironment(t *testing.T) {
 		"forEach":  fmt.Sprintf(`regions: {forEach: {in: "['eu', 'us']", as: region, failFast: true, do: {deploy: `+canary+"}}, next: done, onFail: stopped}", "'${{ region }}'"),
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSite(t, environmentDoc("eu"), environmentDoc("us"), workflowDoc("shop", "", deployState("eu", "us"), deployState("us", "done")), workflowDoc("canary", "", state))
-			s.ship("v1")
-			s.release("canary", "v2")
+			s := newDeployHarness(t, environmentDoc("eu"), environmentDoc("us"), workflowDoc("shop", "", deployState("eu", "us"), deployState("us", "done")), workflowDoc("canary", "", state))
+			s.releaseAndApprove("v1")
+			s.startRelease("canary", "v2")
 			s.wantRun(s.rollBack("ana", events.RollbackEnvironment{Environment: "eu"}).Run.ID, events.Succeeded, "")
 			s.wantDeployed("eu", "v1 v2@10 undo:v1 v1")
 			s.wantDeployed("us", "v1 v2@10")
@@ -215,41 +217,41 @@ func TestRollback_CancelsOnlyTheCanaryInItsEnvironment(t *testing.T) {
 }
 
 func TestRollback_WaitsForALockThatAnInconclusiveTaskLeft(t *testing.T) {
-	s := direct(t)
-	s.ship("v1", "v2")
-	s.result = func(t *events.Task) *events.Result {
+	s := newDirectDeployHarness(t)
+	s.releaseAndApprove("v1", "v2")
+	s.overrideResult = func(t *events.Task) *events.Result {
 		if t.Kind != "deploy" {
 			return nil
 		}
 		return &events.Result{Outcome: events.Inconclusive}
 	}
-	s.release("shop", "v3")
-	s.result = nil
-	started := s.rollBack("ana", toProduction)
+	s.startRelease("shop", "v3")
+	s.overrideResult = nil
+	started := s.rollBack("ana", productionRollback)
 	s.wantRun(started.Run.ID, "", "keeps it")
 	if got := strings.Join(started.Plan.Blockers, " "); !strings.Contains(got, "penstock environments free production") {
 		t.Errorf("the blockers are %q", got)
 	}
-	s.do("ana", events.VerbEnvFree, events.FreeEnvironment{ID: "f", Environment: "production"}, nil)
+	s.mustSucceed("ana", events.VerbEnvFree, events.FreeEnvironment{ID: "f", Environment: "production"}, nil)
 	s.wantHistory("production", "v1:replaced v2:replaced v3:failed v2:live")
 }
 
 func TestRollback_NeedsPermissionApprovalAndRules(t *testing.T) {
-	s := pipeline(t, "breakGlass: {roles: [oncall]}", `require: [{name: main, expression: "artifact.branch == 'main' && inputs.mode == '' && run.workflow == 'shop' && size(run.authors) == 1"}]`)
-	first := s.release("shop", "v1")
-	s.do("jonas", events.VerbBreakGlass, events.BreakGlass{ID: "g", Run: first, Environment: "production", Reason: "urgent"}, nil)
+	s := newPipelineHarness(t, "breakGlass: {roles: [oncall]}", `require: [{name: main, expression: "artifact.branch == 'main' && inputs.mode == '' && run.workflow == 'shop' && size(run.authors) == 1"}]`)
+	first := s.startRelease("shop", "v1")
+	s.mustSucceed("jonas", events.VerbBreakGlass, events.BreakGlass{ID: "g", Run: first, Environment: "production", Reason: "urgent"}, nil)
 	s.approve("ana", first)
-	s.ship("v2")
+	s.releaseAndApprove("v2")
 
-	s.rejects("dev", events.VerbEnvRollback, toProduction, events.CodeDenied, "run.retry")
-	s.rejects("dev", events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "production"}, events.CodeDenied, "run.retry")
-	started := s.rollBack("ana", toProduction)
+	s.wantRejected("dev", events.VerbEnvRollback, productionRollback, events.CodeDenied, "run.retry")
+	s.wantRejected("dev", events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "production"}, events.CodeDenied, "run.retry")
+	started := s.rollBack("ana", productionRollback)
 	id := started.Run.ID
 	if got := started.Plan.Approvals; len(got) != 1 || got[0].Missing[0] != "1 more managers" || len(started.Plan.Blockers) > 0 {
 		t.Errorf("the plan is %+v", started.Plan)
 	}
 	s.wantRun(id, "", "removes 1 commit")
-	s.rejects("ana", events.VerbDecide, events.Decide{ID: "own", Run: id, Decision: events.Approve, Content: s.state(id).Open.Content}, events.CodeDenied, "starter")
+	s.wantRejected("ana", events.VerbDecide, events.Decide{ID: "own", Run: id, Decision: events.Approve, Content: s.runState(id).Open.Content}, events.CodeDenied, "starter")
 	s.apply(environmentDoc("production", "windows: {freeze: [{from: '2000-01-01', to: '2999-01-01'}]}"))
 	s.approve("li", id)
 	s.wantRun(id, "", "closed") // the original's break-glass access is not inherited
@@ -267,26 +269,26 @@ spec:
   states:
     production: {deploy: {environment: production, strategy: recreate, artifact: '${{ inputs.artifact }}'}, next: done}
     done: {final: succeeded}`
-	s := newSite(t, environmentDoc("production"), child, workflowDoc("shop", "",
+	s := newDeployHarness(t, environmentDoc("production"), child, workflowDoc("shop", "",
 		`approve: {approval: {quorum: [{role: managers, count: 1}], auto: inputs.mode == 'routine', binds: [build.digest]}, next: ship, onFail: stopped}`,
 		`ship: {workflow: {name: ship, inputs: {artifact: '${{ build.digest }}'}}, next: done, onFail: stopped}`))
-	s.ship("v1", "v3")
-	id := s.rollBack("tess", toProduction).Run.ID
+	s.releaseAndApprove("v1", "v3")
+	id := s.rollBack("tess", productionRollback).Run.ID
 	s.wantRun(id, "", "1 more managers")
 	s.approve("li", id)
 	s.wantDeployed("production", "v1 v3 v1")
 	s.wantRun(s.restart("tess", "production").Run.ID, events.Succeeded, "")
 
-	s.ship("v4")
-	late := s.merge("shop", "v2", time.Time{})
+	s.releaseAndApprove("v4")
+	late := s.publishMerge("shop", "v2", time.Time{})
 	s.approve("li", late)
 	s.wantRun(late, events.Superseded, "newer version")
 	s.verifyRecords()
 }
 
 func TestRestart_KeepsApprovalsThatStillStand(t *testing.T) {
-	s := pipeline(t, "require: [{name: two, expression: size(approvals) >= 2}]")
-	id := s.release("shop", "v1")
+	s := newPipelineHarness(t, "require: [{name: two, expression: size(approvals) >= 2}]")
+	id := s.startRelease("shop", "v1")
 	s.approve("ana", id)
 	s.approve("li", id)
 	s.wantRun(s.restart("ana", "production").Run.ID, events.Succeeded, "")
@@ -294,7 +296,7 @@ func TestRestart_KeepsApprovalsThatStillStand(t *testing.T) {
 		t.Errorf("the restart is %+v", got)
 	}
 
-	s.apply(strings.Replace(sitePeople, "[ana, li]", "[ana, max]", 1))
+	s.apply(strings.Replace(harnessRolesYAML, "[ana, li]", "[ana, max]", 1))
 	restart := s.restart("tess", "production").Run.ID
 	s.wantRun(restart, "", "waits for approval")
 	s.approve("max", restart)
@@ -303,34 +305,34 @@ func TestRestart_KeepsApprovalsThatStillStand(t *testing.T) {
 }
 
 func TestRestart_DoesNotReplaceWhatWentLiveMeanwhile(t *testing.T) {
-	s := direct(t)
-	s.ship("v1")
-	s.slow = func(t *events.Task) bool { return t.Kind == "deploy" }
-	s.release("shop", "v2")
+	s := newDirectDeployHarness(t)
+	s.releaseAndApprove("v1")
+	s.leaveRunning = func(t *events.Task) bool { return t.Kind == "deploy" }
+	s.startRelease("shop", "v2")
 	restart := s.restart("ana", "production").Run.ID
-	s.slow = nil
-	s.settle()
+	s.leaveRunning = nil
+	s.runUntilIdle()
 	s.wantRun(restart, events.Failed, "changed while the restart waited")
 	s.wantDeployed("production", "v1 v2")
 }
 
 func TestRestart_StartsAStoppedEnvironment(t *testing.T) {
-	s := direct(t)
-	s.ship("v1", "v2")
-	s.rollBack("ana", toProduction)
-	s.do("ana", events.VerbEnvStop, events.StopEnvironment{ID: "stop", Environment: "production"}, nil)
+	s := newDirectDeployHarness(t)
+	s.releaseAndApprove("v1", "v2")
+	s.rollBack("ana", productionRollback)
+	s.mustSucceed("ana", events.VerbEnvStop, events.StopEnvironment{ID: "stop", Environment: "production"}, nil)
 	s.restart("ana", "production")
 	s.wantDeployed("production", "v1 v2 v1 stop v1")
 }
 
 func TestRollback_ExpeditedRoles(t *testing.T) {
-	s := pipeline(t)
-	first := s.ship("v1", "v2", "v3")[0]
+	s := newPipelineHarness(t)
+	first := s.releaseAndApprove("v1", "v2", "v3")[0]
 	s.apply(environmentDoc("production", "rollback: {roles: [oncall], reviewWithin: 24h}", "require: [{name: two, expression: size(approvals) >= 2}]",
 		"windows: {freeze: [{from: '2000-01-01', to: '2999-01-01'}]}"))
 
-	for user, req := range map[string]events.RollbackEnvironment{"ana": toProduction, "jonas": {Environment: "production", To: first}} {
-		if started := s.rollBack(user, req); started.Plan.Expedited || s.state(started.Run.ID).Open == nil {
+	for user, req := range map[string]events.RollbackEnvironment{"ana": productionRollback, "jonas": {Environment: "production", To: first}} {
+		if started := s.rollBack(user, req); started.Plan.Expedited || s.runState(started.Run.ID).Open == nil {
 			t.Errorf("%s skipped the approval with %+v", user, req)
 		}
 	}
@@ -339,88 +341,88 @@ func TestRollback_ExpeditedRoles(t *testing.T) {
 	s.wantDeployed("production", "v1 v2 v3 v2")
 
 	var reviews events.Reviews
-	s.do("li", events.VerbReviews, events.ListReviews{}, &reviews)
+	s.mustSucceed("li", events.VerbReviews, events.ListReviews{}, &reviews)
 	if r := reviews.Reviews; !started.Plan.Expedited || len(r) != 1 || r[0].Run != started.Run.ID || r[0].ReviewBy == nil {
 		t.Errorf("the reviews are %+v", r)
 	}
-	s.rejects("jonas", events.VerbReview, events.ReviewRun{ID: "r", Run: started.Run.ID, Comment: "fine"}, events.CodeDenied, "must review")
-	s.do("li", events.VerbReview, events.ReviewRun{ID: "r", Run: started.Run.ID, Comment: "fine"}, nil)
+	s.wantRejected("jonas", events.VerbReview, events.ReviewRun{ID: "r", Run: started.Run.ID, Comment: "fine"}, events.CodeDenied, "must review")
+	s.mustSucceed("li", events.VerbReview, events.ReviewRun{ID: "r", Run: started.Run.ID, Comment: "fine"}, nil)
 
-	s.do("jonas", events.VerbRetry, s.history("production", false)[0].Again("again", ""), nil)
+	s.mustSucceed("jonas", events.VerbRetry, s.history("production", false)[0].Again("again", ""), nil)
 	s.wantRun(started.Run.ID, "", "waits for approval") // a retry is never expedited
 	s.verifyRecords()
 }
 
 func TestRollback_Summary(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("production"), workflowDoc("shop", "", approveState("production", "migrate"),
+	s := newDeployHarness(t, environmentDoc("production"), workflowDoc("shop", "", approveState("production", "migrate"),
 		"migrate: {task: command, environment: production, with: {run: [up]}, undo: {task: command, with: {run: [down]}}, next: production, onFail: stopped}",
 		"production: {deploy: {environment: production, strategy: recreate, artifact: '${{ build.digest }}'}, next: done, onFail: undo}",
 		"undo: {compensate: [migrate], next: stopped, onFail: stopped}"))
-	runs := s.ship("v1", "v4")
-	s.result = func(t *events.Task) *events.Result {
-		return map[string]*events.Result{"deploy": failure("broken")}[t.Kind]
+	runs := s.releaseAndApprove("v1", "v4")
+	s.overrideResult = func(t *events.Task) *events.Result {
+		return map[string]*events.Result{"deploy": failedResult("broken")}[t.Kind]
 	}
-	s.approve("ana", s.release("shop", "v5"))
-	s.result = nil
+	s.approve("ana", s.startRelease("shop", "v5"))
+	s.overrideResult = nil
 
 	var plan events.RollbackPlan
-	s.do("ana", events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "production"}, &plan)
-	if plan.Current.Commit != s.commit("v4") || plan.Target.Commit != s.commit("v1") || plan.CommitsRemoved == nil || *plan.CommitsRemoved != 3 ||
+	s.mustSucceed("ana", events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "production"}, &plan)
+	if plan.Current.Commit != s.commitOf("v4") || plan.Target.Commit != s.commitOf("v1") || plan.CommitsRemoved == nil || *plan.CommitsRemoved != 3 ||
 		len(plan.Tasks) != 1 || plan.Tasks[0].Run != runs[1] || len(plan.Approvals) != 1 || len(plan.Warnings) > 0 || !plan.MayHold {
 		t.Errorf("the plan is %+v", plan)
 	}
-	s.ship("v6")
-	s.rejects("ana", events.VerbEnvRollback, events.RollbackEnvironment{ID: "stale", Environment: "production", Expect: plan.ID}, events.CodeConflict, "has changed")
+	s.releaseAndApprove("v6")
+	s.wantRejected("ana", events.VerbEnvRollback, events.RollbackEnvironment{ID: "stale", Environment: "production", Expect: plan.ID}, events.CodeConflict, "has changed")
 }
 
 func TestRollback_Hold(t *testing.T) {
-	s := direct(t)
-	s.ship("v1", "v2", "v3")
+	s := newDirectDeployHarness(t)
+	s.releaseAndApprove("v1", "v2", "v3")
 	req := events.RollbackEnvironment{ID: "once", Environment: "production", Hold: true}
-	s.rejects("tess", events.VerbEnvRollback, req, events.CodeDenied, "may not hold")
+	s.wantRejected("tess", events.VerbEnvRollback, req, events.CodeDenied, "may not hold")
 
 	var first, repeat events.Redeployment
-	s.do("ana", events.VerbEnvRollback, req, &first)
-	s.do("ana", events.VerbEnvRollback, req, &repeat)
+	s.mustSucceed("ana", events.VerbEnvRollback, req, &first)
+	s.mustSucceed("ana", events.VerbEnvRollback, req, &repeat)
 	if repeat.Run.ID != first.Run.ID || repeat.Plan.ID != first.Plan.ID {
 		t.Errorf("a repeated request gave %+v", repeat)
 	}
-	s.wantRun(s.merge("shop", "v4", time.Time{}), "", "held by ana")
-	s.wantRun(s.rollBack("li", toProduction).Run.ID, "", "held by ana")
+	s.wantRun(s.publishMerge("shop", "v4", time.Time{}), "", "held by ana")
+	s.wantRun(s.rollBack("li", productionRollback).Run.ID, "", "held by ana")
 	s.wantDeployed("production", "v1 v2 v3 v2")
 }
 
 func TestRollback_HoldTakesOverFromAFailedRollback(t *testing.T) {
-	s := direct(t)
-	s.ship("v1", "v2")
+	s := newDirectDeployHarness(t)
+	s.releaseAndApprove("v1", "v2")
 	req := events.RollbackEnvironment{Environment: "production", Hold: true}
-	s.result = func(*events.Task) *events.Result { return failure("broken") }
+	s.overrideResult = func(*events.Task) *events.Result { return failedResult("broken") }
 	s.wantRun(s.rollBack("ana", req).Run.ID, events.Failed, "")
-	s.result = nil
+	s.overrideResult = nil
 	s.wantRun(s.rollBack("ana", req).Run.ID, events.Succeeded, "")
-	s.wantRun(s.merge("shop", "v3", time.Time{}), "", "held by ana")
+	s.wantRun(s.publishMerge("shop", "v3", time.Time{}), "", "held by ana")
 }
 
 func TestRollback_CanceledOneLeavesTheQueue(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("production"), workflowDoc("shop", "", canaryState("production", "done")))
-	s.ship("v1")
-	canary := s.release("shop", "v2")
-	s.do("ana", events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "production"}, nil)
-	s.do("ana", events.VerbCancel, events.CancelRun{ID: "c", Run: s.rollBack("ana", toProduction).Run.ID}, nil)
-	s.do("ana", events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "production"}, nil)
+	s := newDeployHarness(t, environmentDoc("production"), workflowDoc("shop", "", canaryState("production", "done")))
+	s.releaseAndApprove("v1")
+	canary := s.startRelease("shop", "v2")
+	s.mustSucceed("ana", events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "production"}, nil)
+	s.mustSucceed("ana", events.VerbCancel, events.CancelRun{ID: "c", Run: s.rollBack("ana", productionRollback).Run.ID}, nil)
+	s.mustSucceed("ana", events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "production"}, nil)
 	s.wantRun(canary, "", "step 2")
 	s.verifyRecords()
 }
 
 func TestRollback_IsNoLongerExpeditedWithoutTheRole(t *testing.T) {
-	s := pipeline(t, "rollback: {roles: [oncall]}")
-	s.ship("v1", "v2")
-	s.do("ana", events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "production"}, nil)
-	rollback := s.rollBack("jonas", toProduction).Run.ID
-	s.apply(strings.ReplaceAll(sitePeople, "jonas", "jonah"))
-	s.do("ana", events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "production"}, nil)
+	s := newPipelineHarness(t, "rollback: {roles: [oncall]}")
+	s.releaseAndApprove("v1", "v2")
+	s.mustSucceed("ana", events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "production"}, nil)
+	rollback := s.rollBack("jonas", productionRollback).Run.ID
+	s.apply(strings.ReplaceAll(harnessRolesYAML, "jonas", "jonah"))
+	s.mustSucceed("ana", events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "production"}, nil)
 	s.wantRun(rollback, events.Failed, "may no longer")
 	s.wantDeployed("production", "v1 v2")
 }
@@ -438,80 +440,80 @@ func loseRecords(t *testing.T, dir string, vp int) {
 }
 
 func TestRollback_AfterARestore(t *testing.T) {
-	s := direct(t)
-	s.ship("v1", "v2")
-	lost := s.done[1].Fence
+	s := newDirectDeployHarness(t)
+	s.releaseAndApprove("v1", "v2")
+	lost := s.deployed[1].Fence
 	lost.Grant += 1000 // what the target saw after the backup
 	vp := events.Partition(record.Environment, "production")
 	s.stopEngine()
 	loseRecords(t, s.dir, vp)
 	s.startEngine()
-	s.asks(t, events.VerbNewEpoch, events.NewEpoch{Partition: &vp, Reason: "restored", Confirm: true}, nil)
-	s.rollBack("ana", toProduction)
-	if got := s.done[2].Fence; got.Before(lost) {
+	s.mustRequest(t, events.VerbNewEpoch, events.NewEpoch{Partition: &vp, Reason: "restored", Confirm: true}, nil)
+	s.rollBack("ana", productionRollback)
+	if got := s.deployed[2].Fence; got.Before(lost) {
 		t.Errorf("the rollback has the fence %v, which a target that saw %v rejects", got, lost)
 	}
 }
 
 func TestRollback_WarnsApprovers(t *testing.T) {
-	s := pipeline(t)
+	s := newPipelineHarness(t)
 	wantWarning := func(id, text string) {
 		t.Helper()
-		if got := s.why(id).Waiting[0].Warnings; len(got) != 1 || !strings.Contains(got[0], text) {
+		if got := s.explainRun(id).Waiting[0].Warnings; len(got) != 1 || !strings.Contains(got[0], text) {
 			t.Errorf("the warnings are %q, want %q", got, text)
 		}
 	}
-	s.ship("v1", "v2")
-	rollback := s.rollBack("ana", toProduction).Run.ID
+	s.releaseAndApprove("v1", "v2")
+	rollback := s.rollBack("ana", productionRollback).Run.ID
 	wantWarning(rollback, "downgrade")
-	fix := s.ship("v3")[0]
+	fix := s.releaseAndApprove("v3")[0]
 	wantWarning(rollback, "Run "+fix+" deployed")
 	s.approve("li", rollback)
 	s.wantDeployed("production", "v1 v2 v3 v1")
-	wantWarning(s.release("shop", "v3"), "rolled back in production by run "+rollback)
+	wantWarning(s.startRelease("shop", "v3"), "rolled back in production by run "+rollback)
 	s.verifyRecords()
 }
 
 func TestRollback_NeverSelectsARolledBackVersion(t *testing.T) {
-	s := direct(t)
-	runs := s.ship("v1", "v2", "v3")
-	s.rollBack("ana", toProduction)
-	s.ship("v4")
-	s.rollBack("ana", toProduction)
-	s.rollBack("ana", toProduction)
-	s.rejects("ana", events.VerbEnvRollback, toProduction, events.CodeNotFound, "no earlier version")
+	s := newDirectDeployHarness(t)
+	runs := s.releaseAndApprove("v1", "v2", "v3")
+	s.rollBack("ana", productionRollback)
+	s.releaseAndApprove("v4")
+	s.rollBack("ana", productionRollback)
+	s.rollBack("ana", productionRollback)
+	s.wantRejected("ana", events.VerbEnvRollback, productionRollback, events.CodeNotFound, "no earlier version")
 	s.wantDeployed("production", "v1 v2 v3 v2 v4 v2 v1")
-	s.wantRun(s.merge("shop", "v4", time.Now()), events.Superseded, "was rolled back")
+	s.wantRun(s.publishMerge("shop", "v4", time.Now()), events.Superseded, "was rolled back")
 
 	forward := s.rollBack("ana", events.RollbackEnvironment{Environment: "production", To: runs[2][:10]})
 	if got := strings.Join(forward.Plan.Warnings, " "); !strings.Contains(got, "was rolled back") {
 		t.Errorf("the warnings are %q", got)
 	}
-	s.rollBack("ana", toProduction) // rolling forward did not condemn v1
+	s.rollBack("ana", productionRollback) // rolling forward did not condemn v1
 	s.wantDeployed("production", "v1 v2 v3 v2 v4 v2 v1 v3 v1")
 }
 
 func TestRollback_OfSettingsKeepsTheArtifactPromotable(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "", deployState("production", "done")),
+	s := newDeployHarness(t, environmentDoc("staging"), environmentDoc("production", "promotesFrom: staging"), workflowDoc("promote", "", deployState("production", "done")),
 		workflowDoc("shop", "", "staging: {deploy: {environment: staging, strategy: recreate, artifact: '${{ build.digest }}', with: {args: ['${{ inputs.mode }}']}}, next: done, onFail: stopped}"))
-	s.release("shop", "v1")
-	s.release("shop", "v2", "mode", "good")
-	s.release("shop", "v2", "mode", "bad")
-	if plan := s.rollBack("ana", toStaging).Plan; !plan.SettingsOnly || !reflect.DeepEqual(s.done[3].With["args"], []any{"good"}) {
-		t.Errorf("the plan is %+v, and the task %+v", plan, s.done[3].With)
+	s.startRelease("shop", "v1")
+	s.startRelease("shop", "v2", "mode", "good")
+	s.startRelease("shop", "v2", "mode", "bad")
+	if plan := s.rollBack("ana", stagingRollback).Plan; !plan.SettingsOnly || !reflect.DeepEqual(s.deployed[3].With["args"], []any{"good"}) {
+		t.Errorf("the plan is %+v, and the task %+v", plan, s.deployed[3].With)
 	}
-	s.wantRun(s.release("promote", "v2"), events.Succeeded, "")
-	s.rollBack("ana", toStaging)
+	s.wantRun(s.startRelease("promote", "v2"), events.Succeeded, "")
+	s.rollBack("ana", stagingRollback)
 	s.wantDeployed("staging", "v1 v2 v2 v2 v1")
 }
 
 func TestRollback_FailsBeforeAnyChange(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, environmentDoc("production", "secrets: {key: 'env:KEY'}"),
+	s := newDeployHarness(t, environmentDoc("production", "secrets: {key: 'env:KEY'}"),
 		workflowDoc("shop", "", "production: {deploy: {environment: production, strategy: recreate, artifact: '${{ build.digest }}'}, secrets: [key], next: done, onFail: stopped}"))
 	req := events.RollbackEnvironment{ID: "r", Environment: "production", Hold: true}
-	s.rejects("ana", events.VerbEnvRollback, req, events.CodeNotFound, "nothing has been deployed")
+	s.wantRejected("ana", events.VerbEnvRollback, req, events.CodeNotFound, "nothing has been deployed")
 	artifacts, err := bus.NewArtifacts(s.broker.Work)
 	if err != nil {
 		t.Fatal(err)
@@ -519,31 +521,31 @@ func TestRollback_FailsBeforeAnyChange(t *testing.T) {
 	if _, _, err := artifacts.Put(t.Context(), "app", strings.NewReader("shop/v1")); err != nil {
 		t.Fatal(err)
 	}
-	s.ship("v1")
-	s.rejects("ana", events.VerbEnvRollback, req, events.CodeNotFound, "no earlier version")
-	s.ship("v2")
-	s.rejects("ana", events.VerbEnvRollback, events.RollbackEnvironment{ID: "r", Environment: "production", To: "zzz"}, events.CodeNotFound, "penstock history")
+	s.releaseAndApprove("v1")
+	s.wantRejected("ana", events.VerbEnvRollback, req, events.CodeNotFound, "no earlier version")
+	s.releaseAndApprove("v2")
+	s.wantRejected("ana", events.VerbEnvRollback, events.RollbackEnvironment{ID: "r", Environment: "production", To: "zzz"}, events.CodeNotFound, "penstock history")
 
 	s.apply(environmentDoc("production", "secrets: {key: 'env:KEY'}", "rollback: {disabled: true, reason: Revert the commit instead.}"))
-	s.rejects("ana", events.VerbEnvRollback, req, events.CodeConflict, "Revert the commit instead")
-	s.rejects("ana", events.VerbEnvRestart, events.RestartEnvironment{ID: "r", Environment: "production"}, events.CodeConflict, "Revert the commit instead")
+	s.wantRejected("ana", events.VerbEnvRollback, req, events.CodeConflict, "Revert the commit instead")
+	s.wantRejected("ana", events.VerbEnvRestart, events.RestartEnvironment{ID: "r", Environment: "production"}, events.CodeConflict, "Revert the commit instead")
 	s.apply(environmentDoc("production"), workflowDoc("shop", "", deployState("production", "done")))
-	s.rejects("ana", events.VerbEnvRollback, req, events.CodeConflict, `secret "key"`)
+	s.wantRejected("ana", events.VerbEnvRollback, req, events.CodeConflict, `secret "key"`)
 
 	s.apply(environmentDoc("production", "secrets: {key: 'env:KEY'}"))
 	s.deleteAllArtifacts()
-	s.rejects("ana", events.VerbEnvRollback, req, events.CodeConflict, "was deleted")
-	if e := s.index.Environment("production"); len(e.Holds) > 0 || len(s.runs()) != 2 {
-		t.Errorf("a rejected rollback left %d holds and %d runs", len(e.Holds), len(s.runs()))
+	s.wantRejected("ana", events.VerbEnvRollback, req, events.CodeConflict, "was deleted")
+	if e := s.index.Environment("production"); len(e.Holds) > 0 || len(s.runStates()) != 2 {
+		t.Errorf("a rejected rollback left %d holds and %d runs", len(e.Holds), len(s.runStates()))
 	}
 }
 
 func TestRollback_AfterRecordsMovedToTheAuditLog(t *testing.T) {
-	s := direct(t)
+	s := newDirectDeployHarness(t)
 	var want []string
 	var runs []string
 	for i := 1; i <= 70; i++ {
-		runs = append(runs, s.ship(fmt.Sprint("v", i))...)
+		runs = append(runs, s.releaseAndApprove(fmt.Sprint("v", i))...)
 		want = append(want, fmt.Sprintf("v%d:replaced", i))
 	}
 	want[69] = "v70:live"
@@ -552,33 +554,33 @@ func TestRollback_AfterRecordsMovedToTheAuditLog(t *testing.T) {
 	if h := s.index.Environment("production").History; len(h.Recent) > 32 || h.Pages == 0 {
 		t.Errorf("the environment keeps %d deployments and has %d pages", len(h.Recent), h.Pages)
 	}
-	sweeper := janitor.Records{Audit: s.audit, Log: s.js.engine, Marks: s.kv, Passed: s.carriedOut, Keep: time.Hour, Now: monthsLater, Logger: s.o.Log}
-	soon(t, "the older records of the run are only in the audit log", func() bool {
+	sweeper := janitor.Records{Audit: s.audit, Log: s.js.engine, Marks: s.kv, Passed: s.processedSequences, Keep: time.Hour, Now: monthsLater, Logger: s.o.Log}
+	eventually(t, "the older records of the run are only in the audit log", func() bool {
 		_, err := sweeper.Sweep(t.Context())
-		return err == nil && s.stored(t, runs[1]) <= 1
+		return err == nil && s.storedRecordCount(t, runs[1]) <= 1
 	})
 	s.wantHistory("production", strings.Join(want, " "))
 	s.rollBack("ana", events.RollbackEnvironment{Environment: "production", To: runs[1]})
-	s.rollBack("ana", toProduction)
-	if got := s.history("production", false); got[0].Commit != s.commit("v1") || got[1].Commit != s.commit("v2") {
+	s.rollBack("ana", productionRollback)
+	if got := s.history("production", false); got[0].Commit != s.commitOf("v1") || got[1].Commit != s.commitOf("v2") {
 		t.Errorf("the newest deployments are %+v", got[:2])
 	}
 	s.verifyRecords()
 }
 
 func TestRetry_RestoringAnOlderVersionCountsAsARollback(t *testing.T) {
-	s := direct(t)
-	s.merge("shop", "v1", time.Time{})
-	s.ship("v2")
+	s := newDirectDeployHarness(t)
+	s.publishMerge("shop", "v1", time.Time{})
+	s.releaseAndApprove("v2")
 	h := events.History{Deployments: s.history("production", false)}
-	s.do("ana", events.VerbRetry, h.Earlier("")[0].Again("again", ""), nil)
+	s.mustSucceed("ana", events.VerbRetry, h.Earlier("")[0].Again("again", ""), nil)
 	s.wantHistory("production", "v1:replaced v2:rolledBack v1:live")
 }
 
 func monthsLater() time.Time { return time.Now().Add(60 * 24 * time.Hour) }
 
 // deleteAllArtifacts lets the janitor sweep a store without a limit, a year later, as if nothing were needed.
-func (s *site) deleteAllArtifacts() {
+func (s *deployHarness) deleteAllArtifacts() {
 	s.t.Helper()
 	ctx := s.t.Context()
 	stream, err := s.js.work.Stream(ctx, "OBJ_"+events.BucketBlobs)
@@ -600,11 +602,11 @@ func (s *site) deleteAllArtifacts() {
 func TestRollback_TwoServicesInOneEnvironment(t *testing.T) {
 	t.Parallel()
 	shop := workflowDoc("shop", "", deployState("production", "done"))
-	s := newSite(t, environmentDoc("production"), shop, strings.ReplaceAll(shop, "shop", "cart"))
-	s.ship("v1")
-	s.release("cart", "cart/v5")
-	s.ship("v2")
-	s.wantRun(s.merge("cart", "cart/v4", time.Time{}), events.Superseded, "newer version")
-	s.rollBack("ana", toProduction)
+	s := newDeployHarness(t, environmentDoc("production"), shop, strings.ReplaceAll(shop, "shop", "cart"))
+	s.releaseAndApprove("v1")
+	s.startRelease("cart", "cart/v5")
+	s.releaseAndApprove("v2")
+	s.wantRun(s.publishMerge("cart", "cart/v4", time.Time{}), events.Superseded, "newer version")
+	s.rollBack("ana", productionRollback)
 	s.wantHistory("production", "v1:replaced cart/v5:live v2:rolledBack v1:live")
 }

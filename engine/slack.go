@@ -13,49 +13,52 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/service"
 )
 
-// slackApp is the app of a connection to Slack.
-func (e *Engine) slackApp(c connect.Connection) *slack.App {
-	return slack.New(slack.Options{Connection: c, Ask: e.asEngine, As: func(user string) connect.Ask { return e.asPerson(user, "slack") },
-		User: e.svc.ByChat, Catalog: e.defs.Current, Link: e.link, Carrier: service.MessageWorkflow, Heard: func(problem error) { e.heard(c.Name, problem) }, Log: e.o.Log.With("connection", c.Name)})
+// newSlackApp returns the app for a Slack connection.
+func (e *Engine) newSlackApp(c connect.Connection) *slack.App {
+	return slack.New(slack.Options{Connection: c, Ask: e.callAsEngine, As: func(user string) connect.Ask { return e.callerForUser(user, "slack") },
+		User: e.svc.ByChat, Catalog: e.defs.Current, Link: e.runURL, Carrier: service.MessageWorkflow, Heard: func(problem error) { e.recordDelivery(c.Name, problem) }, Log: e.o.Log.With("connection", c.Name)})
 }
 
-// heard stores when a connection has brought something, or why it brings nothing.
-func (e *Engine) heard(connection string, problem error) {
+// recordDelivery stores that a connection has just received something, or the
+// problem that prevents it.
+func (e *Engine) recordDelivery(connection string, problem error) {
 	if problem != nil {
-		e.noteStatus(webhook.Refused(connection), problem.Error())
+		e.saveConnectionStatus(webhook.Refused(connection), problem.Error())
 		return
 	}
-	e.noteStatus(webhook.Received(connection), "")
+	e.saveConnectionStatus(webhook.Received(connection), "")
 }
 
-// noteStatus stores that something has happened now with a connection.
-func (e *Engine) noteStatus(what, problem string) {
+// saveConnectionStatus stores the current time and an optional problem under a
+// connection's status key.
+func (e *Engine) saveConnectionStatus(key, problem string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
-	if err := connect.NewMemory(e.mirrors, what).SaveStatus(ctx, connect.Status{Error: problem, Since: time.Now().UTC()}); err != nil {
-		e.o.Log.Debug("could not store the status of a connection", "status", what, "error", err)
+	if err := connect.NewMemory(e.mirrorState, key).SaveStatus(ctx, connect.Status{Error: problem, Since: time.Now().UTC()}); err != nil {
+		e.o.Log.Debug("could not store the status of a connection", "status", key, "error", err)
 	}
 }
 
-// takeSlack takes what people do in a workspace to which there is no socket.
-func (w *webhooks) takeSlack(ctx context.Context, c connect.Connection, r api.Webhook) error {
-	err := w.e.slackApp(c).Webhook(ctx, r.Header, r.Body)
+// receiveSlack handles a user interaction from a workspace that does not use Socket
+// Mode.
+func (w *webhookReceiver) receiveSlack(ctx context.Context, c connect.Connection, r api.Webhook) error {
+	err := w.e.newSlackApp(c).Webhook(ctx, r.Header, r.Body)
 	if errors.Is(err, slack.ErrUnproved) {
-		return w.refuse(c.Name, err.Error())
+		return w.rejectUnauthenticated(c.Name, err.Error())
 	}
 	if err == nil {
-		w.remember(webhook.Received(c.Name), "")
+		w.saveStatusThrottled(webhook.Received(c.Name), "")
 	}
 	return err
 }
 
-// keepSockets takes what people do in Slack, until ctx ends. Every engine has a
-// socket to each workspace: when one engine ends, the others are there.
-func (e *Engine) keepSockets(ctx context.Context) {
-	e.whileConnected(ctx, func(ctx context.Context, all *sync.WaitGroup) {
-		for _, c := range e.conns.All() {
+// runSlackSockets receives Slack interactions until ctx is done. Every engine opens
+// a socket to each workspace, so the others continue when one stops.
+func (e *Engine) runSlackSockets(ctx context.Context) {
+	e.restartOnConnectionChange(ctx, func(ctx context.Context, all *sync.WaitGroup) {
+		for _, c := range e.connections.All() {
 			if c.Kind == connect.Slack && slack.HasSocket(c) {
-				all.Go(func() { e.slackApp(c).Listen(ctx) })
+				all.Go(func() { e.newSlackApp(c).Listen(ctx) })
 			}
 		}
 	})

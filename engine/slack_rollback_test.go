@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const deployedFromSlack = `apiVersion: penstock/v1
+const slackRollbackYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: release}
 spec:
@@ -45,18 +45,21 @@ spec:
 `
 
 func TestSlack_RollbackIsStartedAndApproved(t *testing.T) {
-	m, s := alone(t), slacktest.New(t)
+	m, s := startStandalone(t), slacktest.New(t)
 	var applied events.Applied
-	m.asks(t, events.VerbApply, events.Apply{ID: "a", Files: []events.SourceFile{{Name: "d.yaml", Content: deployedFromSlack}}}, &applied)
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "a", Files: []events.SourceFile{{Name: "d.yaml", Content: slackRollbackYAML}}}, &applied)
 	if len(applied.Problems) > 0 {
 		t.Fatal(applied.Text)
 	}
 	secrets := map[string]string{connect.SecretToken: slacktest.BotToken, connect.SecretApp: slacktest.AppToken}
-	if err := m.conns.Put(t.Context(), connect.Connection{Name: "slack", Kind: connect.Slack, URL: s.URL, At: time.Now(), Secrets: secrets}); err != nil {
+	if err := m.connections.Put(t.Context(), connect.Connection{Name: "slack", Kind: connect.Slack, URL: s.URL, At: time.Now(), Secrets: secrets}); err != nil {
 		t.Fatal(err)
 	}
 	s.Until("a socket", func() bool { return s.Sockets() == 1 })
-	soon(t, "the mirror has started", func() bool { _, err := m.mirrors.Get(t.Context(), events.Token("slack")+".cursor"); return err == nil })
+	eventually(t, "the mirror has started", func() bool {
+		_, err := m.mirrorState.Get(t.Context(), events.Token("slack")+".cursor")
+		return err == nil
+	})
 
 	click := func(user string, message slacktest.Message, button, want string) {
 		t.Helper()
@@ -75,12 +78,12 @@ func TestSlack_RollbackIsStartedAndApproved(t *testing.T) {
 		})
 		click("ULI", s.Messages("C1")[n-1], "approve", "You have approved")
 		var run events.RunView
-		soon(t, "the deploy task is queued", func() bool {
+		eventually(t, "the deploy task is queued", func() bool {
 			var list events.Environments
-			if m.asks(t, events.VerbEnvironments, nil, &list); list.Environments[0].Holder == "" {
+			if m.mustRequest(t, events.VerbEnvironments, nil, &list); list.Environments[0].Holder == "" {
 				return false
 			}
-			m.asks(t, events.VerbGet, events.GetRun{Run: list.Environments[0].Holder}, &run)
+			m.mustRequest(t, events.VerbGet, events.GetRun{Run: list.Environments[0].Holder}, &run)
 			return len(run.Tasks) > 0 && run.Tasks[0].Status == "queued"
 		})
 		worker := service.Principal{Kind: "worker", Name: "w", Pool: events.DefaultPool}
@@ -91,14 +94,14 @@ func TestSlack_RollbackIsStartedAndApproved(t *testing.T) {
 				t.Fatalf("%s: %+v", request[0], a)
 			}
 		}
-		soon(t, version+" is live", func() bool {
+		eventually(t, version+" is live", func() bool {
 			var h events.History
-			m.asks(t, events.VerbEnvHistory, events.ReadHistory{Environment: "production"}, &h)
+			m.mustRequest(t, events.VerbEnvHistory, events.ReadHistory{Environment: "production"}, &h)
 			return len(h.Deployments) == n && h.Deployments[0].Artifact == version
 		})
 	}
 	for i, version := range []string{"v1", "v2"} {
-		m.as(t, "ana", events.VerbStart, events.StartRun{ID: version, Workflow: "release", Inputs: map[string]any{"version": version}})
+		m.requestAs(t, "ana", events.VerbStart, events.StartRun{ID: version, Workflow: "release", Inputs: map[string]any{"version": version}})
 		approveAndDeploy(i+1, version, "inputs.version: "+version)
 	}
 

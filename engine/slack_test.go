@@ -13,7 +13,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-const askedInSlack = `apiVersion: penstock/v1
+const slackApprovalYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: release}
 spec:
@@ -39,31 +39,34 @@ spec:
   permissions: [{roles: [lead], allow: [run.start, run.approve]}]
 `
 
-// Nobody here but ana has a credential: Slack proves who they are.
-func TestARunIsApprovedInSlack(t *testing.T) {
-	m, s := alone(t), slacktest.New(t)
+// These users need no credential, because Slack authenticates them.
+func TestSlack_ApprovesRun(t *testing.T) {
+	m, s := startStandalone(t), slacktest.New(t)
 	var done events.Applied
-	m.asks(t, events.VerbApply, events.Apply{ID: "a", Files: []events.SourceFile{{Name: "d.yaml", Content: askedInSlack}}}, &done)
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "a", Files: []events.SourceFile{{Name: "d.yaml", Content: slackApprovalYAML}}}, &done)
 	if len(done.Problems) > 0 {
 		t.Fatal(done.Text)
 	}
-	if why := m.degraded()["connections"]; !strings.Contains(why, "channel releases: Slack is not connected") {
+	if why := m.degradations()["connections"]; !strings.Contains(why, "channel releases: Slack is not connected") {
 		t.Errorf("without a connection the status says %q", why)
 	}
-	if a := m.as(t, "ana", events.VerbChannelTest, events.TestChannel{ID: "t", Channel: "releases"}); !strings.Contains(a.Reason, "penstock connect slack") {
+	if a := m.requestAs(t, "ana", events.VerbChannelTest, events.TestChannel{ID: "t", Channel: "releases"}); !strings.Contains(a.Reason, "penstock connect slack") {
 		t.Errorf("a test message to nobody: %+v", a)
 	}
 	put := func(secret, value string) {
 		t.Helper()
 		c := connect.Connection{Name: "slack", Kind: connect.Slack, URL: s.URL, At: time.Now(), Secrets: map[string]string{connect.SecretToken: slacktest.BotToken, secret: value}}
-		if err := m.conns.Put(t.Context(), c); err != nil {
+		if err := m.connections.Put(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
 	}
 	put(connect.SecretApp, slacktest.AppToken)
 	s.Until("a socket", func() bool { return s.Sockets() == 1 })
-	soon(t, "the mirror has begun", func() bool { _, err := m.mirrors.Get(t.Context(), events.Token("slack")+".cursor"); return err == nil })
-	m.as(t, "ana", events.VerbStart, events.StartRun{ID: "s", Workflow: "release", Inputs: map[string]any{"version": "v1"}})
+	eventually(t, "the mirror has begun", func() bool {
+		_, err := m.mirrorState.Get(t.Context(), events.Token("slack")+".cursor")
+		return err == nil
+	})
+	m.requestAs(t, "ana", events.VerbStart, events.StartRun{ID: "s", Workflow: "release", Inputs: map[string]any{"version": "v1"}})
 	var shown slacktest.Message
 	shows := func(text string) {
 		t.Helper()
@@ -107,22 +110,22 @@ func TestARunIsApprovedInSlack(t *testing.T) {
 	told("UMARTA", "You have approved")
 	shows("succeeded")
 
-	m.asks(t, events.VerbChannelTest, events.TestChannel{ID: "t", Channel: "releases"}, nil)
+	m.mustRequest(t, events.VerbChannelTest, events.TestChannel{ID: "t", Channel: "releases"}, nil)
 	s.Until("a message about no run", func() bool {
 		all := s.Messages("C1")
 		return len(all) == 2 && strings.HasPrefix(all[1].Shown(), "Test of channel releases: admin has sent this message")
 	})
 
 	s.Channel("C1", "not_in_channel")
-	if a := m.as(t, "ana", events.VerbChannelTest, events.TestChannel{ID: "u", Channel: "releases"}); a.Code != events.CodeConflict || !strings.Contains(a.Reason, "/invite") {
+	if a := m.requestAs(t, "ana", events.VerbChannelTest, events.TestChannel{ID: "u", Channel: "releases"}); a.Code != events.CodeConflict || !strings.Contains(a.Reason, "/invite") {
 		t.Errorf("a test message that Slack refuses: %+v", a)
 	}
 	s.Channel("C1", "")
 
-	// The same without a socket: Slack sends requests to the server.
+	// Without Socket Mode, Slack sends HTTP requests to the server.
 	put(connect.SecretWebhook, slacktest.Secret)
 	s.Until("no socket", func() bool { return s.Sockets() == 0 })
-	hooks := newWebhooks(m.Engine)
+	hooks := newWebhookReceiver(m.Engine)
 	s.Deliver = func(header http.Header, body []byte) int {
 		if answer, err := hooks.Take(t.Context(), "slack", api.Webhook{Header: header, Body: body}); err != nil || answer != nil {
 			t.Errorf("it is answered %v, %v", answer, err)

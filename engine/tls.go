@@ -12,53 +12,55 @@ import (
 	"time"
 )
 
-// certificate is one whose files may be renewed while the engine runs.
-type certificate struct {
-	cert, key string
-	log       *slog.Logger
+// certReloader serves a TLS certificate whose files may be renewed while the engine
+// runs.
+type certReloader struct {
+	certFile, keyFile string
+	log               *slog.Logger
 
-	mu   sync.Mutex
-	last *tls.Certificate
-	seen [2]time.Time // when the files had changed
+	mu       sync.Mutex
+	current  *tls.Certificate
+	modTimes [2]time.Time // of certFile and keyFile at the last load
 }
 
-// serverTLS is for the listeners; nil where they have none.
+// serverTLS returns the TLS configuration of the listeners, or nil if TLS is
+// disabled.
 func (o Options) serverTLS() (*tls.Config, error) {
 	if o.TLSCert == "" {
 		return nil, nil
 	}
-	c := &certificate{cert: o.TLSCert, key: o.TLSKey, log: o.Log}
-	_, err := c.get(nil)
-	return &tls.Config{GetCertificate: c.get, MinVersion: tls.VersionTLS12}, err
+	c := &certReloader{certFile: o.TLSCert, keyFile: o.TLSKey, log: o.Log}
+	_, err := c.getCertificate(nil)
+	return &tls.Config{GetCertificate: c.getCertificate, MinVersion: tls.VersionTLS12}, err
 }
 
-// get gives the certificate of the files as they are now. While they do not fit
-// together, as in the middle of a renewal, it is the former one.
-func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+// getCertificate returns the certificate from the current files. While they do not
+// match, as in the middle of a renewal, it returns the previous one.
+func (c *certReloader) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	seen, err := changedAt(c.cert, c.key)
-	if err == nil && c.last != nil && seen == c.seen {
-		return c.last, nil
+	seen, err := fileModTimes(c.certFile, c.keyFile)
+	if err == nil && c.current != nil && seen == c.modTimes {
+		return c.current, nil
 	}
 	var pair tls.Certificate
 	if err == nil {
-		c.seen = seen
-		pair, err = tls.LoadX509KeyPair(c.cert, c.key)
+		c.modTimes = seen
+		pair, err = tls.LoadX509KeyPair(c.certFile, c.keyFile)
 	}
 	if err == nil {
-		c.last = &pair
-		return c.last, nil
+		c.current = &pair
+		return c.current, nil
 	}
-	err = fmt.Errorf("the certificate %s with the key %s cannot be used: %w", c.cert, c.key, err)
-	if c.last == nil {
+	err = fmt.Errorf("the certificate %s with the key %s cannot be used: %w", c.certFile, c.keyFile, err)
+	if c.current == nil {
 		return nil, err
 	}
 	c.log.Warn("a renewed certificate is not in use yet", "error", err)
-	return c.last, nil
+	return c.current, nil
 }
 
-func changedAt(cert, key string) (at [2]time.Time, err error) {
+func fileModTimes(cert, key string) (at [2]time.Time, err error) {
 	for i, path := range []string{cert, key} {
 		info, failed := os.Stat(path)
 		if failed != nil {
@@ -69,9 +71,9 @@ func changedAt(cert, key string) (at [2]time.Time, err error) {
 	return at, nil
 }
 
-// checkNames refuses addresses in credentials that the certificate does not have:
-// no client would connect.
-func (e *Engine) checkNames(config *tls.Config) error {
+// checkCertHostnames rejects advertised addresses that the certificate does not
+// cover, because no client could connect to them.
+func (e *Engine) checkCertHostnames(config *tls.Config) error {
 	if config == nil {
 		return nil
 	}
@@ -90,17 +92,18 @@ func (e *Engine) checkNames(config *tls.Config) error {
 		}
 		return fmt.Errorf("the certificate %s is not for %s, by which clients are told to connect: add %s %s://%s:%s", e.o.TLSCert, u.Hostname(), flag, scheme, name, cmp.Or(u.Port(), "PORT"))
 	}
-	if !e.external() && e.o.NATS == "" {
+	if !e.usesExternalNATS() && e.o.NATS == "" {
 		err = check("--nats-url", "tls", e.info.NATS)
 	}
-	if e.o.URL == "" { // else a proxy may have a certificate of its own
+	if e.o.URL == "" { // with a URL, a proxy may have its own certificate
 		err = errors.Join(err, check("--http-url", "https", e.info.HTTP))
 	}
 	return err
 }
 
-// ownCA reads the certificates of a CA of one's own, which stand in credentials.
-func (o Options) ownCA() (string, error) {
+// readCustomCA reads the certificates of a private CA, which are written to
+// credentials.
+func (o Options) readCustomCA() (string, error) {
 	if o.TLSCA == "" {
 		return "", nil
 	}

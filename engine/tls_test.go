@@ -23,26 +23,26 @@ import (
 	"github.com/penstock-cd/penstock/integration/running"
 )
 
-// authority is a CA of a company.
-type authority struct {
+// testCA is a private certificate authority.
+type testCA struct {
 	t    *testing.T
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 	dir  string
 }
 
-func newAuthority(t *testing.T) *authority {
-	a := &authority{t: t, dir: t.TempDir()}
+func newTestCA(t *testing.T) *testCA {
+	a := &testCA{t: t, dir: t.TempDir()}
 	a.cert = &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "acme"}, IsCA: true, BasicConstraintsValid: true,
 		KeyUsage: x509.KeyUsageCertSign, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour)}
-	a.key = a.sign("ca", a.cert, nil)
+	a.key = a.writeSignedCert("ca", a.cert, nil)
 	return a
 }
 
-func (a *authority) file(name string) string { return filepath.Join(a.dir, name+".pem") }
+func (a *testCA) pemPath(name string) string { return filepath.Join(a.dir, name+".pem") }
 
-// sign writes a certificate and its key, as whole files.
-func (a *authority) sign(name string, cert *x509.Certificate, by *ecdsa.PrivateKey) *ecdsa.PrivateKey {
+// writeSignedCert signs a certificate and writes it and its key to files.
+func (a *testCA) writeSignedCert(name string, cert *x509.Certificate, by *ecdsa.PrivateKey) *ecdsa.PrivateKey {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -59,7 +59,7 @@ func (a *authority) sign(name string, cert *x509.Certificate, by *ecdsa.PrivateK
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	for path, block := range map[string]*pem.Block{a.file(name): {Type: "CERTIFICATE", Bytes: der}, a.file(name + "-key"): {Type: "PRIVATE KEY", Bytes: secret}} {
+	for path, block := range map[string]*pem.Block{a.pemPath(name): {Type: "CERTIFICATE", Bytes: der}, a.pemPath(name + "-key"): {Type: "PRIVATE KEY", Bytes: secret}} {
 		if err := os.WriteFile(path, pem.EncodeToMemory(block), 0o600); err != nil {
 			a.t.Fatal(err)
 		}
@@ -67,18 +67,18 @@ func (a *authority) sign(name string, cert *x509.Certificate, by *ecdsa.PrivateK
 	return key
 }
 
-// issue gives the server a certificate.
-func (a *authority) issue(serial int64) {
+// issueServerCert writes a certificate for the server.
+func (a *testCA) issueServerCert(serial int64) {
 	a.t.Helper()
-	a.sign("server", &x509.Certificate{SerialNumber: big.NewInt(serial), DNSNames: []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+	a.writeSignedCert("server", &x509.Certificate{SerialNumber: big.NewInt(serial), DNSNames: []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)}, a.key)
 }
 
-func TestListenersHaveACertificateThatIsRenewed(t *testing.T) {
+func TestTLS_ReloadsRenewedCertificate(t *testing.T) {
 	t.Parallel()
-	ca := newAuthority(t)
-	ca.issue(2)
-	o := engine.Options{Dir: t.TempDir(), Sync: "lazy", Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", TLSCert: ca.file("server"), TLSKey: ca.file("server-key"), TLSCA: ca.file("ca")}
+	ca := newTestCA(t)
+	ca.issueServerCert(2)
+	o := engine.Options{Dir: t.TempDir(), Sync: "lazy", Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", TLSCert: ca.pemPath("server"), TLSKey: ca.pemPath("server-key"), TLSCA: ca.pemPath("ca")}
 	info := running.Engine(t, o).Info()
 	if !strings.HasPrefix(info.HTTP, "https://") || !strings.HasPrefix(info.NATS, "tls://") {
 		t.Fatalf("it listens at %s and %s", info.HTTP, info.NATS)
@@ -125,26 +125,26 @@ func TestListenersHaveACertificateThatIsRenewed(t *testing.T) {
 	if n := serial(); n != 2 {
 		t.Errorf("it has certificate %d", n)
 	}
-	if err := os.WriteFile(ca.file("server"), []byte("half of a"), 0o600); err != nil {
+	if err := os.WriteFile(ca.pemPath("server"), []byte("half of a"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if n := serial(); n != 2 {
 		t.Errorf("in the middle of a renewal it has certificate %d", n)
 	}
-	ca.issue(3)
+	ca.issueServerCert(3)
 	if n := serial(); n != 3 {
 		t.Errorf("after a renewal it has certificate %d", n)
 	}
 }
 
-func TestACertificateForAnotherNameIsRefusedAtOnce(t *testing.T) {
+func TestTLS_RejectsWrongHostnameAtStartup(t *testing.T) {
 	t.Parallel()
-	ca := newAuthority(t)
-	ca.sign("server", &x509.Certificate{SerialNumber: big.NewInt(2), DNSNames: []string{"penstock.acme.example"}, NotAfter: time.Now().Add(time.Hour)}, ca.key)
-	if _, err := tls.LoadX509KeyPair(ca.file("server"), ca.file("server-key")); err != nil {
+	ca := newTestCA(t)
+	ca.writeSignedCert("server", &x509.Certificate{SerialNumber: big.NewInt(2), DNSNames: []string{"penstock.acme.example"}, NotAfter: time.Now().Add(time.Hour)}, ca.key)
+	if _, err := tls.LoadX509KeyPair(ca.pemPath("server"), ca.pemPath("server-key")); err != nil {
 		t.Fatal(err)
 	}
-	o := engine.Options{Dir: t.TempDir(), Sync: "lazy", Listen: "127.0.0.1:0", HTTP: "none", TLSCert: ca.file("server"), TLSKey: ca.file("server-key")}
+	o := engine.Options{Dir: t.TempDir(), Sync: "lazy", Listen: "127.0.0.1:0", HTTP: "none", TLSCert: ca.pemPath("server"), TLSKey: ca.pemPath("server-key")}
 	e, err := engine.New(o)
 	if err != nil {
 		t.Fatal(err)

@@ -14,8 +14,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// newTracer gives what sends traces, as the environment says; nil without any. A
-// wrong setting costs the traces, not the server.
+// newTracer returns a tracer configured from environment variables, or nil if
+// tracing is off. An invalid setting disables tracing but does not stop the server.
 func (e *Engine) newTracer() *tracing.Tracer {
 	t, err := tracing.New(os.Getenv, e.o.Version, e.o.Log)
 	if err != nil {
@@ -24,24 +24,25 @@ func (e *Engine) newTracer() *tracing.Tracer {
 	return t
 }
 
-// showTraces adds the mirror that sends traces. No connection can have its name.
-func (e *Engine) showTraces(all map[string]connect.Mirror) {
+// addTraceMirror adds the mirror that sends traces. Its name is not a valid
+// connection name.
+func (e *Engine) addTraceMirror(all map[string]connect.Mirror) {
 	if e.tracer != nil {
-		all["OpenTelemetry"] = &tracing.Mirror{Tracer: e.tracer, Ask: e.asEngine, Caused: e.causedIn, URL: e.info.HTTP}
+		all["OpenTelemetry"] = &tracing.Mirror{Tracer: e.tracer, Ask: e.callAsEngine, Caused: e.triggerTraceParent, URL: e.info.HTTP}
 	}
 }
 
-// traced gives a log whose lines name the trace that a record belongs to.
-func (e *Engine) traced(log *slog.Logger, r *record.Record) *slog.Logger {
+// withTraceID returns a logger that adds the trace ID of a record.
+func (e *Engine) withTraceID(log *slog.Logger, r *record.Record) *slog.Logger {
 	if e.tracer == nil || r.Aggregate != record.Run {
 		return log
 	}
 	return log.With("trace_id", tracing.Of(r))
 }
 
-// causedIn gives the trace context of the event that has started a run, by the
-// extension of CloudEvents for distributed tracing; empty without one.
-func (e *Engine) causedIn(ctx context.Context, run *events.RunView) string {
+// triggerTraceParent returns the traceparent (from the CloudEvents distributed
+// tracing extension) of the event that started a run, or "".
+func (e *Engine) triggerTraceParent(ctx context.Context, run *events.RunView) string {
 	publisher, ok := strings.CutPrefix(run.RequestedBy, "event:")
 	if !ok {
 		publisher = intake.PersonPrefix + run.RequestedBy

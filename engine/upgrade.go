@@ -24,7 +24,7 @@ func (e *Engine) upgradeStore(ctx context.Context) error {
 }
 
 func (e *Engine) awaitOlderEngines(ctx context.Context) error {
-	if e.alone() {
+	if e.isStandalone() {
 		return nil
 	}
 	kv, err := e.js.engine.KeyValue(ctx, events.BucketLive)

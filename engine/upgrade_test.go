@@ -136,7 +136,7 @@ func TestRun_NewerDataDirectory(t *testing.T) {
 
 func TestNewerExternalStore_Rejected(t *testing.T) {
 	t.Parallel()
-	external := natsApart(t)
+	external := startExternalNATS(t)
 	_, js := connectStore(t, Options{Dir: t.TempDir(), External: external})
 	markNextFormat(t, js)
 	o := Options{Dir: t.TempDir(), External: external, HTTP: "none"}
@@ -149,7 +149,7 @@ func TestNewerExternalStore_Rejected(t *testing.T) {
 
 func TestBackup_HasFormatOfStore(t *testing.T) {
 	t.Parallel()
-	o := Options{Dir: t.TempDir(), External: natsApart(t), HTTP: "none"}
+	o := Options{Dir: t.TempDir(), External: startExternalNATS(t), HTTP: "none"}
 	if _, err := Bootstrap(t.Context(), o, true); err != nil {
 		t.Fatal(err)
 	}
@@ -207,7 +207,7 @@ func (l waitLog) Handle(_ context.Context, r slog.Record) error {
 
 func TestRun_WaitsForEnginesOfOlderFormat(t *testing.T) {
 	t.Parallel()
-	external := natsApart(t)
+	external := startExternalNATS(t)
 	b, js := connectStore(t, Options{Dir: t.TempDir(), External: external})
 	live, err := js.KeyValue(t.Context(), events.BucketLive)
 	if err != nil {
@@ -226,7 +226,7 @@ func TestRun_WaitsForEnginesOfOlderFormat(t *testing.T) {
 	report("killed")
 
 	log := waitLog{slog.DiscardHandler, make(chan string, 100)}
-	m := begin(t, external, "new", func(e *Engine) { e.o.Log = slog.New(log) })
+	m := startEngineAsync(t, external, "new", func(e *Engine) { e.o.Log = slog.New(log) })
 	for waiting := ""; waiting != "alive"; { // until the one that stopped reporting has expired
 		select {
 		case waiting = <-log.engines:
@@ -234,7 +234,7 @@ func TestRun_WaitsForEnginesOfOlderFormat(t *testing.T) {
 			report("alive")
 		case <-m.Ready():
 			t.Fatal("the engine is ready while an older one is alive")
-		case err := <-m.ended:
+		case err := <-m.runErr:
 			t.Fatal(err)
 		}
 	}
@@ -243,6 +243,6 @@ func TestRun_WaitsForEnginesOfOlderFormat(t *testing.T) {
 	if err := errors.Join(live.Delete(t.Context(), "engine.killed"), live.Delete(t.Context(), "engine.alive")); err != nil {
 		t.Fatal(err)
 	}
-	m.ready(t)
+	m.awaitReady(t)
 	wantStoreFormat(t, b, record.FormatVersion)
 }

@@ -30,7 +30,7 @@ func TestVersions_Model(t *testing.T) {
 			t.Parallel()
 			m := newModel(t, uint64(seed))
 			for m.step = 1; m.step <= 150 && !t.Failed(); m.step++ {
-				m.act()
+				m.takeRandomAction()
 				m.nextMillisecond()
 				m.checkHistory()
 			}
@@ -75,72 +75,72 @@ type deployment struct {
 	completed, undone, ok bool
 }
 
-type model struct {
-	*site
+type versionModel struct {
+	*deployHarness
 	random *rand.Rand
 	step   int
 	trace  []string
 
-	newest      map[string]int  // by service: its newest commit
-	slowBuilds  map[string]bool // by commit
-	breakNext   string          // the kind of the next task that fails
-	startedAt   map[string]int  // by run: the step
-	approved    map[string]bool // by run
-	expedited   map[string]bool // by run
-	named       map[string]string
-	marked      map[string]bool
-	succeeded   map[string]bool // by digest: it counts as succeeded in staging
-	failedSmoke map[string]bool
-	rolledBack  map[[2]string]bool // by environment and digest
-	deployments map[string][]*deployment
-	command     string
+	newest             map[string]int  // by service: its newest commit
+	slowBuilds         map[string]bool // by commit
+	breakNext          string          // the kind of the next task that fails
+	startedAt          map[string]int  // by run: the step
+	approved           map[string]bool // by run
+	expedited          map[string]bool // by run
+	targetEnvironment  map[string]string
+	marked             map[string]bool
+	succeeded          map[string]bool // by digest: it counts as succeeded in staging
+	failedSmoke        map[string]bool
+	rolledBack         map[[2]string]bool // by environment and digest
+	deployments        map[string][]*deployment
+	commandEnvironment string
 }
 
-func newModel(t *testing.T, seed uint64) *model {
-	m := &model{site: newSite(t, modelDefinitions()...), random: rand.New(rand.NewPCG(seed, 27)), newest: map[string]int{}, slowBuilds: map[string]bool{},
-		startedAt: map[string]int{}, approved: map[string]bool{}, expedited: map[string]bool{}, named: map[string]string{}, marked: map[string]bool{},
+func newModel(t *testing.T, seed uint64) *versionModel {
+	m := &versionModel{deployHarness: newDeployHarness(t, modelDefinitions()...), random: rand.New(rand.NewPCG(seed, 27)), newest: map[string]int{}, slowBuilds: map[string]bool{},
+		startedAt: map[string]int{}, approved: map[string]bool{}, expedited: map[string]bool{}, targetEnvironment: map[string]string{}, marked: map[string]bool{},
 		succeeded: map[string]bool{}, failedSmoke: map[string]bool{}, rolledBack: map[[2]string]bool{}, deployments: map[string][]*deployment{}}
-	m.held = func(t *events.Task) bool { return t.Kind == "build" && m.slowBuilds[t.With["commit"].(string)] }
-	m.result = m.perform
+	m.leaveQueued = func(t *events.Task) bool { return t.Kind == "build" && m.slowBuilds[t.With["commit"].(string)] }
+	m.overrideResult = m.performTask
 	return m
 }
 
-func pick[T any](m *model, list []T) T { return list[m.random.IntN(len(list))] }
+func pickRandom[T any](m *versionModel, list []T) T { return list[m.random.IntN(len(list))] }
 
-func (m *model) logf(format string, args ...any) {
+func (m *versionModel) logf(format string, args ...any) {
 	m.trace = append(m.trace, fmt.Sprintf("%3d ", m.step)+fmt.Sprintf(format, args...))
 }
 
 // activeRuns returns the runs that have not ended, oldest first.
-func (m *model) activeRuns() []*run.State {
-	active := slices.DeleteFunc(slices.Collect(maps.Values(m.runs())), (*run.State).Done)
+func (m *versionModel) activeRuns() []*run.State {
+	active := slices.DeleteFunc(slices.Collect(maps.Values(m.runStates())), (*run.State).Done)
 	slices.SortFunc(active, func(a, b *run.State) int { return m.startedAt[a.ID] - m.startedAt[b.ID] })
 	return active
 }
 
-// act takes one random action.
-func (m *model) act() {
-	service, environment := pick(m, modelServices), pick(m, modelEnvironments)
+// takeRandomAction takes one random action.
+func (m *versionModel) takeRandomAction() {
+	service, environment := pickRandom(m, modelServices), pickRandom(m, modelEnvironments)
 	recent := fmt.Sprintf("%s/v%d", service, max(1, m.newest[service]-m.random.IntN(4)))
-	m.command = ""
+	m.commandEnvironment = ""
 	switch n := m.random.IntN(100); {
 	case n < 16:
 		m.newest[service]++
 		version := fmt.Sprintf("%s/v%d", service, m.newest[service])
-		m.slowBuilds[m.commit(version)] = n < 4
+		m.slowBuilds[m.commitOf(version)] = n < 4
 		m.logf("merge %s, slow %v", version, n < 4)
-		m.merge(service, version, time.Time{})
+		m.publishMerge(service, version, time.Time{})
 	case n < 22:
 		m.logf("late event for %s", recent)
-		m.merge(service, recent, time.Time{})
+		m.publishMerge(service, recent, time.Time{})
 	case n < 28:
-		workflow := pick(m, []string{service, service + "-promote"})
+		workflow := pickRandom(m, []string{service, service + "-promote"})
 		m.logf("start %s for %s", workflow, recent)
-		m.release(workflow, recent)
+		m.startRelease(workflow, recent)
 	case n < 33:
 		m.logf("finish slow builds")
 		clear(m.slowBuilds)
-		m.settle()
+		m.runUntilIdle()
 	case n < 67:
 		m.approveAny()
 	case n < 79:
@@ -149,63 +149,63 @@ func (m *model) act() {
 		m.redeploy(events.VerbEnvRestart, environment, false)
 	case n < 85:
 		m.logf("hold %s", environment)
-		m.command = environment
-		m.do("ana", events.VerbEnvHold, events.HoldEnvironment{ID: m.id(), Environment: environment}, nil)
+		m.commandEnvironment = environment
+		m.mustSucceed("ana", events.VerbEnvHold, events.HoldEnvironment{ID: m.nextRequestID(), Environment: environment}, nil)
 	case n < 90:
 		for _, name := range modelEnvironments {
 			m.logf("unhold %s", name)
-			m.try("ana", events.VerbEnvUnhold, events.HoldEnvironment{ID: m.id(), Environment: name}, nil)
+			m.tryRequest("ana", events.VerbEnvUnhold, events.HoldEnvironment{ID: m.nextRequestID(), Environment: name}, nil)
 		}
 	case n < 93:
 		if active := m.activeRuns(); len(active) > 0 {
-			id := pick(m, active).ID
+			id := pickRandom(m, active).ID
 			m.logf("cancel %s", id)
-			m.try("ana", events.VerbCancel, events.CancelRun{ID: m.id(), Run: id}, nil)
+			m.tryRequest("ana", events.VerbCancel, events.CancelRun{ID: m.nextRequestID(), Run: id}, nil)
 		}
 	case n < 96:
-		m.toggleMark(m.digest(recent))
+		m.toggleMark(m.digestOf(recent))
 	case n < 99:
-		m.breakNext = pick(m, []string{"command", "deploy"})
+		m.breakNext = pickRandom(m, []string{"command", "deploy"})
 		m.logf("the next %s fails", m.breakNext)
 	default:
 		m.logf("restart the engine")
 		m.restartEngine()
 	}
-	for id := range m.runs() {
-		m.noteRun(id)
+	for id := range m.runStates() {
+		m.recordRunStart(id)
 	}
 }
 
 // nextMillisecond separates two steps on the engine's clock, which orders starts
 // against deployments and ends the period of the metrics.
-func (m *model) nextMillisecond() {
+func (m *versionModel) nextMillisecond() {
 	for now := max(m.owner.Now(), m.svc.Now().UnixMilli()); min(m.owner.Now(), m.svc.Now().UnixMilli()) <= now; {
 		runtime.Gosched()
 	}
 }
 
-func (m *model) noteRun(id string) {
+func (m *versionModel) recordRunStart(id string) {
 	if m.startedAt[id] == 0 {
 		m.startedAt[id] = m.step
 	}
 }
 
-func (m *model) approveAny() {
+func (m *versionModel) approveAny() {
 	waiting := slices.DeleteFunc(m.activeRuns(), func(st *run.State) bool { return st.Open == nil })
 	if len(waiting) > 0 {
-		id := pick(m, waiting).ID
+		id := pickRandom(m, waiting).ID
 		m.logf("approve %s", id)
 		m.approved[id] = true
 		m.approve("li", id)
 	}
 }
 
-func (m *model) redeploy(verb, environment string, hold bool) {
-	user := pick(m, []string{"ana", "jonas"})
-	live := m.live(environment)
+func (m *versionModel) redeploy(verb, environment string, hold bool) {
+	user := pickRandom(m, []string{"ana", "jonas"})
+	live := m.liveDeployment(environment)
 	var started events.Redeployment
-	a := m.as(m.t, user, verb, events.RollbackEnvironment{ID: m.id(), Environment: environment, Hold: hold})
-	m.decode(a, &started)
+	a := m.requestAs(m.t, user, verb, events.RollbackEnvironment{ID: m.nextRequestID(), Environment: environment, Hold: hold})
+	m.decodeResult(a, &started)
 	id := started.Run.ID
 	m.logf("%s of %s by %s: %s %s", verb, environment, user, id, a.Reason)
 	if a.Status != events.StatusApplied {
@@ -214,24 +214,24 @@ func (m *model) redeploy(verb, environment string, hold bool) {
 		}
 		return
 	}
-	m.named[id], m.command = environment, environment
+	m.targetEnvironment[id], m.commandEnvironment = environment, environment
 	if target := started.Plan.Target.Artifact; verb == events.VerbEnvRestart {
 		m.approved[id] = m.approved[live.run]
 	} else if m.expedited[id] = user == "jonas"; m.rolledBack[[2]string{environment, target}] || m.marked[target] {
-		m.t.Errorf("the rollback selected %s, which was rolled back or marked", m.names[target])
+		m.t.Errorf("the rollback selected %s, which was rolled back or marked", m.versionByID[target])
 	}
-	m.settle()
+	m.runUntilIdle()
 }
 
-func (m *model) toggleMark(digest string) {
+func (m *versionModel) toggleMark(digest string) {
 	m.marked[digest] = !m.marked[digest]
-	m.logf("mark %s: %v", m.names[digest], m.marked[digest])
+	m.logf("mark %s: %v", m.versionByID[digest], m.marked[digest])
 	verb := map[bool]string{true: events.VerbArtifactMark, false: events.VerbArtifactUnmark}[m.marked[digest]]
-	m.do("ana", verb, events.MarkArtifact{ID: m.id(), Artifact: digest, Reason: "bad"}, nil)
+	m.mustSucceed("ana", verb, events.MarkArtifact{ID: m.nextRequestID(), Artifact: digest, Reason: "bad"}, nil)
 }
 
-// live returns the deployment that the target of an environment runs.
-func (m *model) live(environment string) *deployment {
+// liveDeployment returns the deployment that the target of an environment runs.
+func (m *versionModel) liveDeployment(environment string) *deployment {
 	for _, d := range slices.Backward(m.deployments[environment]) {
 		if d.completed && !d.undone {
 			return d
@@ -240,26 +240,26 @@ func (m *model) live(environment string) *deployment {
 	return &deployment{}
 }
 
-// perform checks a task against the rules and applies it to the model.
-func (m *model) perform(task *events.Task) *events.Result {
+// performTask checks a task against the rules and applies it to the model.
+func (m *versionModel) performTask(task *events.Task) *events.Result {
 	if task.Environment == nil {
 		return nil
 	}
-	m.noteRun(task.Run)
+	m.recordRunStart(task.Run)
 	environment := task.Environment.Name
 	fails := m.breakNext == task.Kind && task.With["undo"] == nil && task.With["weight"] == nil
 	if fails {
 		m.breakNext = ""
 	}
 	if task.Kind == "command" {
-		artifact := m.live(environment).artifact
+		artifact := m.liveDeployment(environment).artifact
 		m.succeeded[artifact], m.failedSmoke[artifact] = !fails, fails
-		return map[bool]*events.Result{true: failure("exit")}[fails]
+		return map[bool]*events.Result{true: failedResult("exit")}[fails]
 	}
 	artifact := task.With["artifact"].(string)
-	m.logf("    %s: %s gets %s (weight %v, undo %v, fails %v)", task.Run, environment, m.names[artifact], task.With["weight"], task.With["undo"] != nil, fails)
-	if named := m.named[task.Run]; named != "" && named != environment || task.With["undo"] != nil && m.command != "" && m.command != environment {
-		m.t.Errorf("a command for %s changed %s", m.command+named, environment)
+	m.logf("    %s: %s gets %s (weight %v, undo %v, fails %v)", task.Run, environment, m.versionByID[artifact], task.With["weight"], task.With["undo"] != nil, fails)
+	if named := m.targetEnvironment[task.Run]; named != "" && named != environment || task.With["undo"] != nil && m.commandEnvironment != "" && m.commandEnvironment != environment {
+		m.t.Errorf("a command for %s changed %s", m.commandEnvironment+named, environment)
 	}
 	list := m.deployments[environment]
 	if task.With["undo"] != nil {
@@ -272,18 +272,18 @@ func (m *model) perform(task *events.Task) *events.Result {
 		m.deployments[environment] = list
 	}
 	if fails {
-		return failure("crashed")
+		return failedResult("crashed")
 	}
 	if task.With["weight"] == nil || task.With["weight"] == 100.0 {
-		m.complete(environment, list[len(list)-1])
+		m.markLive(environment, list[len(list)-1])
 	}
 	return nil
 }
 
 // checkEntry checks that a deployment may start.
-func (m *model) checkEntry(task *events.Task, environment, artifact string) {
-	live, production := m.live(environment), strings.HasSuffix(environment, "production")
-	what := fmt.Sprintf("run %s deploys %s to %s", task.Run, m.names[artifact], environment)
+func (m *versionModel) checkEntry(task *events.Task, environment, artifact string) {
+	live, production := m.liveDeployment(environment), strings.HasSuffix(environment, "production")
+	what := fmt.Sprintf("run %s deploys %s to %s", task.Run, m.versionByID[artifact], environment)
 	if m.marked[artifact] && task.Redeploy != events.KindRestart {
 		m.t.Errorf("%s, which is marked as bad", what)
 	}
@@ -291,15 +291,15 @@ func (m *model) checkEntry(task *events.Task, environment, artifact string) {
 		m.t.Errorf("%s without approval", what)
 	}
 	if task.Redeploy == events.KindRestart && artifact != live.artifact {
-		m.t.Errorf("%s as a restart of %s", what, m.names[live.artifact])
+		m.t.Errorf("%s as a restart of %s", what, m.versionByID[live.artifact])
 	}
 	if task.Redeploy != "" {
 		return
 	}
-	byEvent := m.state(task.Run).Cause != nil
-	_, n := m.version(artifact)
-	if _, liveN := m.version(live.artifact); n < liveN && (byEvent || live.step >= m.startedAt[task.Run]) {
-		m.t.Errorf("%s over %s", what, m.names[live.artifact])
+	byEvent := m.runState(task.Run).Cause != nil
+	_, n := m.parseVersion(artifact)
+	if _, liveN := m.parseVersion(live.artifact); n < liveN && (byEvent || live.step >= m.startedAt[task.Run]) {
+		m.t.Errorf("%s over %s", what, m.versionByID[live.artifact])
 	}
 	if byEvent && m.rolledBack[[2]string{environment, artifact}] {
 		m.t.Errorf("%s, where it was rolled back", what)
@@ -309,9 +309,9 @@ func (m *model) checkEntry(task *events.Task, environment, artifact string) {
 	}
 }
 
-// complete makes a deployment live in the model.
-func (m *model) complete(environment string, d *deployment) {
-	before, staging := m.live(environment), strings.HasSuffix(environment, "staging")
+// markLive makes a deployment live in the model.
+func (m *versionModel) markLive(environment string, d *deployment) {
+	before, staging := m.liveDeployment(environment), strings.HasSuffix(environment, "staging")
 	d.completed, d.step = true, m.step
 	if before.artifact == d.artifact {
 		d.step = before.step
@@ -329,15 +329,15 @@ func (m *model) complete(environment string, d *deployment) {
 
 // checkHistory compares each history with what the target was told, and the DORA
 // metrics with a plain count over that history.
-func (m *model) checkHistory() {
+func (m *versionModel) checkHistory() {
 	var metrics events.Measures
-	m.asks(m.t, events.VerbMeasures, events.ReadMeasures{}, &metrics)
+	m.mustRequest(m.t, events.VerbMeasures, events.ReadMeasures{}, &metrics)
 	for _, environment := range modelEnvironments {
 		var want, got []string
 		for _, d := range m.deployments[environment] {
 			status := "earlier"
 			switch {
-			case d == m.live(environment):
+			case d == m.liveDeployment(environment):
 				status = events.DeploymentLive
 			case !d.ok:
 				status = events.DeploymentFailed
@@ -346,7 +346,7 @@ func (m *model) checkHistory() {
 			case !d.completed:
 				status = events.DeploymentInProgress
 			}
-			want = append(want, d.run+" "+m.names[d.artifact]+" "+status)
+			want = append(want, d.run+" "+m.versionByID[d.artifact]+" "+status)
 		}
 		history := m.history(environment, true)
 		for _, d := range slices.Backward(history) {
@@ -357,7 +357,7 @@ func (m *model) checkHistory() {
 			case status == events.DeploymentRolledBack || status == events.DeploymentReplaced:
 				status = "earlier"
 			}
-			got = append(got, d.Run+" "+m.names[d.Artifact]+" "+status)
+			got = append(got, d.Run+" "+m.versionByID[d.Artifact]+" "+status)
 		}
 		if !slices.Equal(got, want) {
 			m.t.Errorf("the history of %s is\n%s\nwant\n%s", environment, strings.Join(got, "\n"), strings.Join(want, "\n"))

@@ -15,12 +15,12 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// queues counts tasks that wait for workers, and says how these are. A worker
-// takes tasks of its own pool only.
-func queues(waits []run.Wait, workers []events.WorkerInfo) []api.Queue {
+// summarizeQueues groups queued tasks by kind and worker availability. A worker
+// accepts tasks only from its own pool.
+func summarizeQueues(waits []run.Wait, workers []events.WorkerInfo) []api.Queue {
 	all := map[[2]string]api.Queue{}
 	for _, w := range waits {
-		q := api.Queue{Kind: w.Kind, Workers: workersFor(w, workers)}
+		q := api.Queue{Kind: w.Kind, Workers: workerAvailability(w, workers)}
 		at := [2]string{q.Kind, q.Workers}
 		if old, ok := all[at]; ok {
 			q = old
@@ -36,8 +36,8 @@ func queues(waits []run.Wait, workers []events.WorkerInfo) []api.Queue {
 	})
 }
 
-func workersFor(w run.Wait, workers []events.WorkerInfo) string {
-	are := api.WorkersNone
+func workerAvailability(w run.Wait, workers []events.WorkerInfo) string {
+	availability := api.WorkersNone
 	for _, x := range workers {
 		if x.Pool != w.Pool || !slices.Contains(x.Kinds, w.Kind) {
 			continue
@@ -45,92 +45,92 @@ func workersFor(w run.Wait, workers []events.WorkerInfo) string {
 		if x.Busy < x.Slots {
 			return api.WorkersFree
 		}
-		are = api.WorkersBusy
+		availability = api.WorkersBusy
 	}
-	return are
+	return availability
 }
 
-// patience knows since when the runs of this engine wait for people.
-type patience struct {
-	mu    sync.Mutex
-	asked time.Time // the oldest open approval; zero for none
-	held  int
+// waitStats tracks this engine's runs that wait for users.
+type waitStats struct {
+	mu               sync.Mutex
+	oldestApprovalAt time.Time // when the oldest open approval was requested; zero if there is none
+	blockedRuns      int
 
-	seen map[string]looked // of the last look; nobody changes it
+	runs map[string]waitingRunInfo // result of the last scan; read-only
 }
 
-// looked is what was seen of a run that waits.
-type looked struct {
-	records int64
-	asked   int64
-	held    bool
+// waitingRunInfo is what a scan found out about a waiting run.
+type waitingRunInfo struct {
+	recordCount         int64
+	approvalRequestedAt int64
+	blocked             bool
 }
 
-func (p *patience) read() (asked time.Time, held int) {
+func (p *waitStats) snapshot() (oldestApprovalAt time.Time, blockedRuns int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.asked, p.held
+	return p.oldestApprovalAt, p.blockedRuns
 }
 
-// mostLooked is how many waiting runs are looked at, the newest first: more
-// would cost more than the answer is worth.
-const mostLooked = 10_000
+// maxScannedRuns limits the cost of a scan of waiting runs, which starts with the
+// newest.
+const maxScannedRuns = 10_000
 
-// watchWaits looks at the runs that wait for people, until ctx ends. It reads only
-// those that have changed since the last look.
+// watchWaits periodically scans the runs that wait for users, until ctx is done. It
+// reads only the runs that changed since the last scan.
 func (e *Engine) watchWaits(ctx context.Context) {
-	for ; ctx.Err() == nil; repeat.Pause(ctx, healthEvery) {
-		e.lookAtWaits(ctx)
+	for ; ctx.Err() == nil; repeat.Pause(ctx, healthCheckInterval) {
+		e.scanWaitingRuns(ctx)
 	}
 }
 
-func (e *Engine) lookAtWaits(ctx context.Context) {
-	before, now := e.patience.last(), map[string]looked{}
+func (e *Engine) scanWaitingRuns(ctx context.Context) {
+	before, now := e.waitStats.lastScan(), map[string]waitingRunInfo{}
 	n := 0
 	for line := range e.index.All(run.StatusWaiting) {
-		if n++; n > mostLooked || ctx.Err() != nil {
+		if n++; n > maxScannedRuns || ctx.Err() != nil {
 			break
 		}
 		w, ok := before[line.ID]
-		if !ok || w.records != line.Records {
-			w, ok = e.lookAt(ctx, line.ID)
+		if !ok || w.recordCount != line.Records {
+			w, ok = e.inspectWaitingRun(ctx, line.ID)
 		}
 		if ok {
 			now[line.ID] = w
 		}
 	}
-	e.patience.note(now)
+	e.waitStats.update(now)
 }
 
-func (e *Engine) lookAt(ctx context.Context, id string) (looked, bool) {
+func (e *Engine) inspectWaitingRun(ctx context.Context, id string) (waitingRunInfo, bool) {
 	state, v, err := e.owner.State(ctx, record.Run, id)
 	s, ok := state.(*run.State)
 	if err != nil || !ok || s == nil {
-		return looked{}, false // another engine has it, or its partition is stopped
+		return waitingRunInfo{}, false // another engine owns it, or its partition is stopped
 	}
-	w := looked{records: v, held: s.Held != nil && s.Paused == nil}
+	w := waitingRunInfo{recordCount: v, blocked: s.Held != nil && s.Paused == nil}
 	if s.Open != nil && !s.Open.Unasked {
-		w.asked = s.Open.AskedAt
+		w.approvalRequestedAt = s.Open.AskedAt
 	}
 	return w, true
 }
 
-func (p *patience) last() map[string]looked {
+func (p *waitStats) lastScan() map[string]waitingRunInfo {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.seen
+	return p.runs
 }
 
-func (p *patience) note(seen map[string]looked) {
+func (p *waitStats) update(seen map[string]waitingRunInfo) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.seen, p.asked, p.held = seen, time.Time{}, 0
+	p.runs, p.oldestApprovalAt, p.blockedRuns = seen, time.Time{}, 0
 	for _, w := range seen {
-		if w.held {
-			p.held++
+		if w.blocked {
+			p.blockedRuns++
 		}
-		if at := time.UnixMilli(w.asked); w.asked > 0 && (p.asked.IsZero() || at.Before(p.asked)) {
-			p.asked = at
+		if at := time.UnixMilli(w.approvalRequestedAt); w.approvalRequestedAt > 0 && (p.oldestApprovalAt.IsZero() || at.Before(p.oldestApprovalAt)) {
+			p.oldestApprovalAt = at
 		}
 	}
 }

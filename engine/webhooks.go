@@ -18,133 +18,139 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// webhooks take what services send to their connections.
-type webhooks struct {
-	e    *Engine
-	mu   sync.Mutex
-	told map[string]time.Time // when something was stored or logged last, by what it is
+// webhookReceiver handles the webhooks that external services send to their
+// connections.
+type webhookReceiver struct {
+	e        *Engine
+	mu       sync.Mutex
+	lastDone map[string]time.Time // when each throttled action last happened, by key
 }
 
-func newWebhooks(e *Engine) *webhooks { return &webhooks{e: e, told: map[string]time.Time{}} }
+func newWebhookReceiver(e *Engine) *webhookReceiver {
+	return &webhookReceiver{e: e, lastDone: map[string]time.Time{}}
+}
 
-// untaken is why a request was not taken.
-type untaken struct{ code, reason string }
+// webhookError is the reason that a webhook was rejected.
+type webhookError struct{ code, reason string }
 
-func (u *untaken) Error() string { return u.reason }
-func (u *untaken) Code() string  { return u.code }
+func (u *webhookError) Error() string { return u.reason }
+func (u *webhookError) Code() string  { return u.code }
 
-const unsigned = "unauthenticated"
+const codeUnauthenticated = "unauthenticated"
 
-// maxPayload is the largest body of a forge: GitHub and GitLab send none above 25 MB.
-const maxPayload = 25 << 20
+// maxForgePayload is the size limit for a Git provider's webhook. GitHub and GitLab
+// send at most 25 MB.
+const maxForgePayload = 25 << 20
 
 // Admit implements api.Webhooks.
-func (w *webhooks) Admit(name string, header http.Header) (int64, error) {
-	c, err := w.e.conns.Get(name)
+func (w *webhookReceiver) Admit(name string, header http.Header) (int64, error) {
+	c, err := w.e.connections.Get(name)
 	if err != nil {
-		return 0, &untaken{events.CodeNotFound, "there is no connection " + name + "; penstock connect makes one"}
+		return 0, &webhookError{events.CodeNotFound, "there is no connection " + name + "; penstock connect makes one"}
 	}
 	switch c.Kind {
 	case connect.Standard:
-		return events.MaxEventSize, w.signed(name, header)
+		return events.MaxEventSize, w.requireSignature(name, header)
 	case connect.Slack:
 		return events.MaxEventSize, nil
 	default:
-		return maxPayload, w.signed(name, header)
+		return maxForgePayload, w.requireSignature(name, header)
 	}
 }
 
-func (w *webhooks) signed(name string, header http.Header) error {
-	if webhook.Signed(header) || header.Get("X-Event-Key") == untestedPing {
+func (w *webhookReceiver) requireSignature(name string, header http.Header) error {
+	if webhook.Signed(header) || header.Get("X-Event-Key") == bitbucketPingEvent {
 		return nil
 	}
-	return w.refuse(name, webhook.Unsigned)
+	return w.rejectUnauthenticated(name, webhook.Unsigned)
 }
 
-// untestedPing is the test of Bitbucket Data Center, which has no signature and says
-// nothing.
-const untestedPing = "diagnostics:ping"
+// bitbucketPingEvent is the test event of Bitbucket Data Center, which has no
+// signature and no content.
+const bitbucketPingEvent = "diagnostics:ping"
 
 // Take implements api.Webhooks.
-func (w *webhooks) Take(ctx context.Context, name string, r api.Webhook) (any, error) {
-	c, err := w.e.conns.Get(name)
+func (w *webhookReceiver) Take(ctx context.Context, name string, r api.Webhook) (any, error) {
+	c, err := w.e.connections.Get(name)
 	if err != nil {
-		return nil, &untaken{events.CodeNotFound, err.Error()}
+		return nil, &webhookError{events.CodeNotFound, err.Error()}
 	}
 	switch c.Kind {
 	case connect.Standard:
-		return w.takeStandard(ctx, c, r)
+		return w.receiveStandard(ctx, c, r)
 	case connect.Slack:
-		return nil, w.takeSlack(ctx, c, r)
+		return nil, w.receiveSlack(ctx, c, r)
 	default:
-		return w.takeForge(ctx, c, r)
+		return w.receiveForge(ctx, c, r)
 	}
 }
 
-// verify checks the signature of a request.
-func (w *webhooks) verify(c connect.Connection, r api.Webhook) error {
+// verifySignature checks the signature of a request.
+func (w *webhookReceiver) verifySignature(c connect.Connection, r api.Webhook) error {
 	secret, err := c.Secret(connect.SecretWebhook)
 	if err != nil {
-		if w.due("secret "+c.Name, time.Hour) {
+		if w.allowOncePer("secret "+c.Name, time.Hour) {
 			w.e.o.Log.Error("cannot read the secret of a connection, which receives nothing", "error", err)
 		}
-		return &untaken{events.CodeInternal, "the server cannot read the secret of this connection; its log says why"}
+		return &webhookError{events.CodeInternal, "the server cannot read the secret of this connection; its log says why"}
 	}
 	if why := webhook.Wrong(r.Header, r.Body, secret); why != "" {
-		return w.refuse(c.Name, why)
+		return w.rejectUnauthenticated(c.Name, why)
 	}
-	w.remember(webhook.Received(c.Name), "")
+	w.saveStatusThrottled(webhook.Received(c.Name), "")
 	return nil
 }
 
-// refuse refuses a request that nobody has proved. It is told once in an hour, however
-// many there are.
-func (w *webhooks) refuse(name, why string) error {
-	w.remember(webhook.Refused(name), why)
-	if w.due("refuse "+name, time.Hour) {
+// rejectUnauthenticated rejects a request without a valid signature. It logs at most
+// once an hour for each connection.
+func (w *webhookReceiver) rejectUnauthenticated(name, why string) error {
+	w.saveStatusThrottled(webhook.Refused(name), why)
+	if w.allowOncePer("refuse "+name, time.Hour) {
 		w.e.o.Log.Warn("refused a webhook; further ones of the next hour are only counted", "connection", name, "reason", why)
 	}
-	return &untaken{unsigned, why}
+	return &webhookError{codeUnauthenticated, why}
 }
 
-// remember stores when something happened, at most once in webhook.Grain.
-func (w *webhooks) remember(what, problem string) {
-	if w.due(what, webhook.Grain) {
-		w.e.noteStatus(what, problem)
+// saveStatusThrottled stores a connection's status at most once per webhook.Grain.
+func (w *webhookReceiver) saveStatusThrottled(key, problem string) {
+	if w.allowOncePer(key, webhook.Grain) {
+		w.e.saveConnectionStatus(key, problem)
 	}
 }
 
-// due reports whether something was not done for a time, and notes that it is now.
-func (w *webhooks) due(what string, pause time.Duration) bool {
+// allowOncePer reports whether interval has passed since it last returned true for
+// key.
+func (w *webhookReceiver) allowOncePer(key string, interval time.Duration) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if time.Since(w.told[what]) < pause {
+	if time.Since(w.lastDone[key]) < interval {
 		return false
 	}
-	w.told[what] = time.Now()
+	w.lastDone[key] = time.Now()
 	return true
 }
 
-func (w *webhooks) takeStandard(ctx context.Context, c connect.Connection, r api.Webhook) (any, error) {
-	if err := w.verify(c, r); err != nil {
+func (w *webhookReceiver) receiveStandard(ctx context.Context, c connect.Connection, r api.Webhook) (any, error) {
+	if err := w.verifySignature(c, r); err != nil {
 		return nil, err
 	}
 	ev, err := webhook.ReadStandard(c.Name, r.Header, r.Body)
 	if err != nil {
-		return nil, &untaken{events.CodeInvalid, err.Error()}
+		return nil, &webhookError{events.CodeInvalid, err.Error()}
 	}
 	return api.Accepted(1), w.e.svc.Ingest(ctx, c.Name, ev)
 }
 
-// askIn is how long a forge may be asked for what it did not send. It waits for an
-// answer itself, Gitea for five seconds.
-const askIn = 3 * time.Second
+// forgeLookupTimeout limits the query to a Git provider for details that its webhook
+// omitted. The provider is waiting for our response meanwhile; Gitea waits five
+// seconds.
+const forgeLookupTimeout = 3 * time.Second
 
-func (w *webhooks) takeForge(ctx context.Context, c connect.Connection, r api.Webhook) (any, error) {
-	if r.Header.Get("X-Event-Key") == untestedPing {
+func (w *webhookReceiver) receiveForge(ctx context.Context, c connect.Connection, r api.Webhook) (any, error) {
+	if r.Header.Get("X-Event-Key") == bitbucketPingEvent {
 		return api.Accepted(0), nil
 	}
-	if err := w.verify(c, r); err != nil {
+	if err := w.verifySignature(c, r); err != nil {
 		return nil, err
 	}
 	if r.Query.Has(webhook.CheckQuery) {
@@ -152,9 +158,9 @@ func (w *webhooks) takeForge(ctx context.Context, c connect.Connection, r api.We
 	}
 	d, err := webhook.Read(c.Kind, r.Header, r.Body)
 	if err != nil {
-		return nil, &untaken{events.CodeInvalid, err.Error()}
+		return nil, &webhookError{events.CodeInvalid, err.Error()}
 	}
-	w.complete(ctx, c, &d)
+	w.fetchMissingDetails(ctx, c, &d)
 	list, err := d.Messages(c.Name, time.Now())
 	if err != nil {
 		return nil, err
@@ -164,28 +170,30 @@ func (w *webhooks) takeForge(ctx context.Context, c connect.Connection, r api.We
 			return nil, err
 		}
 	}
-	w.fetch(d.Events)
+	w.pollIfSourcePushed(d.Events)
 	return api.Accepted(len(list)), nil
 }
 
-// complete asks the forge for what it has not sent, where there is a token.
-func (w *webhooks) complete(ctx context.Context, c connect.Connection, d *webhook.Delivery) {
+// fetchMissingDetails queries the Git provider for what a delivery omits, if the
+// connection has a token.
+func (w *webhookReceiver) fetchMissingDetails(ctx context.Context, c connect.Connection, d *webhook.Delivery) {
 	if c.Secrets[connect.SecretToken] == "" || !d.Incomplete() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, askIn)
+	ctx, cancel := context.WithTimeout(ctx, forgeLookupTimeout)
 	defer cancel()
 	client, err := forge.New(c)
 	if err == nil {
 		err = webhook.NewSite(c, client).Complete(ctx, d)
 	}
-	if err != nil && w.due("complete "+c.Name, 10*time.Minute) {
+	if err != nil && w.allowOncePer("complete "+c.Name, 10*time.Minute) {
 		w.e.o.Log.Warn("could not ask a forge about an event, which lacks paths or a commit now; triggers that read them refuse it", "connection", c.Name, "delivery", d.ID, "error", err)
 	}
 }
 
-// fetch has definitions fetched at once after a push to where they come from.
-func (w *webhooks) fetch(list []webhook.Event) {
+// pollIfSourcePushed polls for definitions immediately if one of the events is a
+// push to their repository.
+func (w *webhookReceiver) pollIfSourcePushed(list []webhook.Event) {
 	for _, ev := range list {
 		if ev.Type != webhook.BranchPushed {
 			continue
@@ -194,33 +202,34 @@ func (w *webhooks) fetch(list []webhook.Event) {
 		for _, d := range w.e.defs.List().Definitions {
 			sources = append(sources, d.Source)
 		}
-		if slices.ContainsFunc(sources, func(source string) bool { return isAt(source, ev.Repository) }) {
-			w.e.poke()
+		if slices.ContainsFunc(sources, func(source string) bool { return isSourceInRepository(source, ev.Repository) }) {
+			w.e.pollSourcesNow()
 			return
 		}
 	}
 }
 
-// isAt reports whether a source of definitions is a repository of that name.
-func isAt(source, repository string) bool {
+// isSourceInRepository reports whether a source of definitions is in the named
+// repository.
+func isSourceInRepository(source, repository string) bool {
 	address, _, _ := strings.Cut(strings.ToLower(source), "#")
 	address, remote := strings.CutPrefix(address, "git+")
 	address = strings.TrimSuffix(strings.TrimSuffix(address, "/"), ".git")
 	return remote && strings.HasSuffix(strings.ReplaceAll(address, ":", "/"), "/"+strings.ToLower(repository))
 }
 
-// lookEvery is how often forges are asked what they could not deliver.
-const lookEvery = 5 * time.Minute
+// redeliveryInterval is how often Git providers are checked for failed deliveries.
+const redeliveryInterval = 5 * time.Minute
 
-// fetchMissed has forges send again what they could not deliver, until ctx ends.
-func (e *Engine) fetchMissed(ctx context.Context, c connect.Connection) {
+// runRedelivery asks a Git provider to resend failed deliveries, until ctx is done.
+func (e *Engine) runRedelivery(ctx context.Context, c connect.Connection) {
 	log, missed := e.o.Log.With("connection", c.Name), map[string]*webhook.Missed{}
-	memory := connect.NewMemory(e.mirrors, webhook.MissedBy(c.Name))
-	last, _ := memory.Status(ctx) // at worst it is stored once more
+	memory := connect.NewMemory(e.mirrorState, webhook.MissedBy(c.Name))
+	last, _ := memory.Status(ctx) // on error, the status is at worst stored again
 	for ctx.Err() == nil {
 		var problems []error
 		for _, repository := range c.Repositories {
-			if err := e.look(ctx, c, repository, missed, log); err != nil {
+			if err := e.redeliverFailed(ctx, c, repository, missed, log); err != nil {
 				problems = append(problems, err)
 			}
 		}
@@ -239,18 +248,18 @@ func (e *Engine) fetchMissed(ctx context.Context, c connect.Connection) {
 				last = connect.Status{Error: "unknown"}
 			}
 		}
-		repeat.Pause(ctx, lookEvery)
+		repeat.Pause(ctx, redeliveryInterval)
 	}
 }
 
-// look looks after the webhook of one repository.
-func (e *Engine) look(ctx context.Context, c connect.Connection, repository string, missed map[string]*webhook.Missed, log *slog.Logger) error {
+// redeliverFailed requests redelivery of the failed webhooks of one repository.
+func (e *Engine) redeliverFailed(ctx context.Context, c connect.Connection, repository string, missed map[string]*webhook.Missed, log *slog.Logger) error {
 	client, err := forge.New(c)
 	if err != nil {
 		return err
 	}
-	var addresses []string // of engines without a common one
-	for _, other := range e.engines() {
+	var addresses []string // engines may each have their own address
+	for _, other := range e.liveEngines() {
 		if at := strings.TrimSuffix(other.HTTP, "/") + "/v1/webhooks/" + c.Name; !slices.Contains(addresses, at) {
 			addresses = append(addresses, at)
 		}

@@ -21,7 +21,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const monorepo = `apiVersion: penstock/v1
+const monorepoYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: cart}
 spec:
@@ -46,25 +46,25 @@ spec:
   states: {done: {final: succeeded}}
 `
 
-// push is what GitHub sends of a push that changes one file.
-func push(file, commit string) []byte {
+// pushPayload returns GitHub's payload for a push that changes one file.
+func pushPayload(file, commit string) []byte {
 	return fmt.Appendf(nil, `{"ref":"refs/heads/main","before":"6113728f27ae82c7b1a177c8d03f9e96e0adf246","after":%[2]q,
  "commits":[{"id":%[2]q,"message":"Fewer retries","author":{"email":"li@acme.example"},"added":[],"removed":[],"modified":[%[1]q]}],
  "repository":{"full_name":"acme/shop","clone_url":"https://git.acme.example/acme/shop.git"},"sender":{"login":"li"}}`, file, strings.Repeat(commit, 40))
 }
 
-// hub is a GitHub with one repository and its webhook.
-type hub struct {
+// fakeGitHub is a GitHub server with one repository and its webhook.
+type fakeGitHub struct {
 	*httptest.Server
 	mu         sync.Mutex
-	address    string // of the webhook
+	webhookURL string
 	secret     string
 	deliveries []map[string]any // newest first
 	bodies     map[string][]byte
 }
 
-func newHub(t *testing.T) *hub {
-	h := &hub{bodies: map[string][]byte{}}
+func newFakeGitHub(t *testing.T) *fakeGitHub {
+	h := &fakeGitHub{bodies: map[string][]byte{}}
 	mux := http.NewServeMux()
 	const hooks = "/api/v3/repos/acme/shop/hooks"
 	mux.HandleFunc("GET "+hooks, func(w http.ResponseWriter, r *http.Request) {
@@ -74,11 +74,11 @@ func newHub(t *testing.T) *hub {
 		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if h.address == "" {
+		if h.webhookURL == "" {
 			fmt.Fprint(w, "[]")
 			return
 		}
-		fmt.Fprintf(w, `[{"id":6,"config":{"url":%q}}]`, h.address)
+		fmt.Fprintf(w, `[{"id":6,"config":{"url":%q}}]`, h.webhookURL)
 	})
 	mux.HandleFunc("POST "+hooks, func(w http.ResponseWriter, r *http.Request) {
 		var made struct{ Config struct{ URL, Secret string } }
@@ -86,7 +86,7 @@ func newHub(t *testing.T) *hub {
 			t.Errorf("the webhook is made with %v, %v", r.Header, err)
 		}
 		h.mu.Lock()
-		h.address, h.secret = made.Config.URL, made.Config.Secret
+		h.webhookURL, h.secret = made.Config.URL, made.Config.Secret
 		h.mu.Unlock()
 		w.WriteHeader(http.StatusCreated)
 		fmt.Fprintf(w, `{"id":6,"config":{"url":%q}}`, made.Config.URL)
@@ -94,7 +94,7 @@ func newHub(t *testing.T) *hub {
 	mux.HandleFunc("DELETE "+hooks+"/6", func(w http.ResponseWriter, _ *http.Request) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.address = ""
+		h.webhookURL = ""
 		w.WriteHeader(http.StatusNoContent)
 	})
 	mux.HandleFunc("POST "+hooks+"/6/pings", func(w http.ResponseWriter, _ *http.Request) {
@@ -123,25 +123,25 @@ func newHub(t *testing.T) *hub {
 	return h
 }
 
-// deliver sends an event to the webhook, signed as GitHub does, and gives the status.
-func (h *hub) deliver(t *testing.T, event, guid string, body []byte) int {
+// deliver sends a signed event to the webhook and returns the status.
+func (h *fakeGitHub) deliver(t *testing.T, event, guid string, body []byte) int {
 	h.mu.Lock()
-	address, mac := h.address, hmac.New(sha256.New, []byte(h.secret))
+	address, mac := h.webhookURL, hmac.New(sha256.New, []byte(h.secret))
 	h.mu.Unlock()
 	mac.Write(body)
-	status := post(t, address, event, guid, fmt.Sprintf("sha256=%x", mac.Sum(nil)), body)
-	h.note(event, guid, status, body)
+	status := postWebhook(t, address, event, guid, fmt.Sprintf("sha256=%x", mac.Sum(nil)), body)
+	h.recordDelivery(event, guid, status, body)
 	return status
 }
 
-func (h *hub) note(event, guid string, status int, body []byte) {
+func (h *fakeGitHub) recordDelivery(event, guid string, status int, body []byte) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.bodies[guid] = body
 	h.deliveries = slices.Insert(h.deliveries, 0, map[string]any{"id": len(h.deliveries) + 1, "guid": guid, "event": event, "status_code": status, "delivered_at": time.Now()})
 }
 
-func post(t *testing.T, address, event, guid, signature string, body []byte) int {
+func postWebhook(t *testing.T, address, event, guid, signature string, body []byte) int {
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, address, bytes.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
@@ -160,37 +160,37 @@ func post(t *testing.T, address, event, guid, signature string, body []byte) int
 	return resp.StatusCode
 }
 
-// lines are those of a log, which may be read while it is written.
-type lines struct {
+// syncLog is a log buffer that is safe for concurrent use.
+type syncLog struct {
 	mu   sync.Mutex
 	text strings.Builder
 }
 
-func (l *lines) Write(p []byte) (int, error) {
+func (l *syncLog) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(p)
 }
 
-func (l *lines) count(text string) int {
+func (l *syncLog) count(text string) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return strings.Count(l.text.String(), text)
 }
 
-// A push to a monorepo starts the runs of what it changes, once, whatever is sent
-// again; what the forge could not deliver is fetched.
-func TestAPushStartsTheRunsOfWhatItChanges(t *testing.T) {
-	log := &lines{}
-	m := alone(t, func(e *Engine) { e.o.HTTP, e.o.Log = "127.0.0.1:0", slog.New(slog.NewTextHandler(log, nil)) })
+// A push to a monorepo starts the runs for the paths that it changes, once despite
+// redelivery. Failed deliveries are requested again.
+func TestGitHubWebhook_PushStartsMatchingRuns(t *testing.T) {
+	log := &syncLog{}
+	m := startStandalone(t, func(e *Engine) { e.o.HTTP, e.o.Log = "127.0.0.1:0", slog.New(slog.NewTextHandler(log, nil)) })
 	var done events.Applied
-	m.asks(t, events.VerbApply, events.Apply{ID: "a", Files: []events.SourceFile{{Name: "d.yaml", Content: monorepo}}}, &done)
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "a", Files: []events.SourceFile{{Name: "d.yaml", Content: monorepoYAML}}}, &done)
 	if len(done.Problems) > 0 {
 		t.Fatal(done.Text)
 	}
 	runs := func() string {
 		var list events.RunList
-		m.asks(t, events.VerbList, events.ListRuns{}, &list)
+		m.mustRequest(t, events.VerbList, events.ListRuns{}, &list)
 		var names []string
 		for _, r := range list.Runs {
 			names = append(names, r.Workflow+" by "+r.RequestedBy)
@@ -199,38 +199,38 @@ func TestAPushStartsTheRunsOfWhatItChanges(t *testing.T) {
 		return strings.Join(names, ", ")
 	}
 
-	forge := newHub(t)
-	forge.note("push", "missed", 0, push("search/index.go", "b")) // before the connection was there
+	forge := newFakeGitHub(t)
+	forge.recordDelivery("push", "missed", 0, pushPayload("search/index.go", "b")) // before the connection existed
 	var set events.ConnectionSet
-	m.asks(t, events.VerbConnectionSet, events.SetConnection{Kind: connect.GitHub, URL: forge.URL, Repository: "acme/shop", Secrets: map[string]string{"token": "ghp_1"}}, &set)
+	m.mustRequest(t, events.VerbConnectionSet, events.SetConnection{Kind: connect.GitHub, URL: forge.URL, Repository: "acme/shop", Secrets: map[string]string{"token": "ghp_1"}}, &set)
 	if w := set.Webhook; w == nil || !w.Made || !w.Reached || set.Secret != "" {
 		t.Fatalf("the webhook is %+v", set)
 	}
 	var refused events.ConnectionSet
-	m.asks(t, events.VerbConnectionSet, events.SetConnection{Kind: connect.GitHub, Repository: "acme/shop", Secrets: map[string]string{"token": "ghp_2"}}, &refused)
-	if c, err := m.conns.Get("github"); err != nil || c.Secrets["token"] != "ghp_1" || !strings.Contains(refused.Webhook.Problem, "The token was not stored") {
+	m.mustRequest(t, events.VerbConnectionSet, events.SetConnection{Kind: connect.GitHub, Repository: "acme/shop", Secrets: map[string]string{"token": "ghp_2"}}, &refused)
+	if c, err := m.connections.Get("github"); err != nil || c.Secrets["token"] != "ghp_1" || !strings.Contains(refused.Webhook.Problem, "The token was not stored") {
 		t.Errorf("after a wrong token: %v, %+v", err, refused.Webhook)
 	}
-	soon(t, "what was missed has started a run", func() bool { return runs() == "search by event:github" })
+	eventually(t, "what was missed has started a run", func() bool { return runs() == "search by event:github" })
 
 	for range 2 {
-		if status := forge.deliver(t, "push", "d1", push("cart/retry.go", "a")); status != http.StatusOK {
+		if status := forge.deliver(t, "push", "d1", pushPayload("cart/retry.go", "a")); status != http.StatusOK {
 			t.Errorf("a push is answered with %d", status)
 		}
 	}
-	if status := forge.deliver(t, "push", "d2", push("README.md", "c")); status != http.StatusOK {
+	if status := forge.deliver(t, "push", "d2", pushPayload("README.md", "c")); status != http.StatusOK {
 		t.Errorf("a push is answered with %d", status)
 	}
 	recorded := func() int {
 		var page events.EventPage
-		m.asks(t, events.VerbEvents, events.ReadEvents{After: 1, Types: []string{"event.*"}}, &page)
+		m.mustRequest(t, events.VerbEvents, events.ReadEvents{After: 1, Types: []string{"event.*"}}, &page)
 		return len(page.Events)
 	}
-	soon(t, "all events are recorded", func() bool { return recorded() == 3 })
-	soon(t, "the push has started a run", func() bool { return runs() == "cart by event:github, search by event:github" })
+	eventually(t, "all events are recorded", func() bool { return recorded() == 3 })
+	eventually(t, "the push has started a run", func() bool { return runs() == "cart by event:github, search by event:github" })
 
 	for range 3 {
-		if status := post(t, forge.address, "push", "d3", "sha256=00", push("cart/retry.go", "a")); status != http.StatusUnauthorized {
+		if status := postWebhook(t, forge.webhookURL, "push", "d3", "sha256=00", pushPayload("cart/retry.go", "a")); status != http.StatusUnauthorized {
 			t.Errorf("a wrong signature is answered with %d", status)
 		}
 	}
@@ -238,14 +238,14 @@ func TestAPushStartsTheRunsOfWhatItChanges(t *testing.T) {
 		t.Errorf("it is logged %d times", n)
 	}
 	var list events.Connections
-	m.asks(t, events.VerbConnectionList, nil, &list)
+	m.mustRequest(t, events.VerbConnectionList, nil, &list)
 	if text, err := json.Marshal(list); err != nil || bytes.Contains(text, []byte("ghp_1")) || bytes.Contains(text, []byte(forge.secret)) {
 		t.Errorf("secrets come out: %s, %v", text, err)
 	}
 	if c := list.Connections[0]; c.ReceivedAt.IsZero() || !slices.ContainsFunc(c.Problems, func(p events.ConnectionProblem) bool { return p.What == "receive" }) {
 		t.Errorf("the list says %+v", c)
 	}
-	m.asks(t, events.VerbConnectionSet, events.SetConnection{Kind: connect.Standard, Name: "billing"}, &set)
+	m.mustRequest(t, events.VerbConnectionSet, events.SetConnection{Kind: connect.Standard, Name: "billing"}, &set)
 	key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(set.Secret, "whsec_"))
 	if err != nil || len(set.Enter) == 0 {
 		t.Fatalf("%+v, %v", set, err)
@@ -258,14 +258,14 @@ func TestAPushStartsTheRunsOfWhatItChanges(t *testing.T) {
 	if resp, err := http.DefaultClient.Do(r); err != nil || resp.Body.Close() != nil || resp.StatusCode != http.StatusOK {
 		t.Errorf("a message of another service: %+v, %v", resp, err)
 	}
-	soon(t, "its event is recorded", func() bool { return recorded() == 4 })
+	eventually(t, "its event is recorded", func() bool { return recorded() == 4 })
 
-	if m.refused(t, events.VerbAuthAdd, events.AddPrincipal{Kind: "publisher", Name: "github"}) == "" {
+	if m.mustReject(t, events.VerbAuthAdd, events.AddPrincipal{Kind: "publisher", Name: "github"}) == "" {
 		t.Error("a publisher can speak for the forge")
 	}
 	var removed events.ConnectionRemoved
-	m.asks(t, events.VerbConnectionRemove, events.RemoveConnection{Name: "github"}, &removed)
-	if len(removed.Left) > 0 || forge.address != "" {
+	m.mustRequest(t, events.VerbConnectionRemove, events.RemoveConnection{Name: "github"}, &removed)
+	if len(removed.Left) > 0 || forge.webhookURL != "" {
 		t.Errorf("the webhook is still there: %q", removed.Left)
 	}
 }

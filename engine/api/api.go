@@ -1,15 +1,14 @@
-// Package api is Penstock's HTTP API: the requests of package events over
-// HTTP, events as server-sent events, a webhook for CloudEvents, and what
-// operators probe. The bus offers the same; both are answered by the same
-// service, with the same permissions. Without a token nothing is answered but
-// probes and the description of the API.
+// Package api is Penstock's HTTP API. It serves the requests of package events,
+// streams events as server-sent events, receives CloudEvents and responds to health
+// probes. The bus offers the same requests, handled by the same service with the
+// same permissions. Only the probes and the OpenAPI description are available
+// without a token.
 //
-// Everything that a request passes through before it is answered is in
-// guard.go; every error is a problem of RFC 9457 (problem.go). What can be asked
-// for stands in service.Operations. From that table come the routes
-// (operations.go) and the description at /openapi.json (describe.go), whose
-// texts are the comments of the types, so that it cannot say anything else than
-// what happens.
+// The middleware is in guard.go, and every error is an RFC 9457 problem
+// (problem.go). The available requests are listed in service.Operations. Both the
+// routes (operations.go) and the description at /openapi.json (describe.go) are
+// generated from that table and from the comments of the types, so the description
+// always matches the behavior.
 package api
 
 import (
@@ -23,149 +22,149 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Service answers requests; *service.Service is one.
+// Service handles requests. *service.Service implements it.
 type Service interface {
 	Handle(ctx context.Context, who service.Principal, verb string, body []byte) events.Answer
 	Ingest(ctx context.Context, publisher string, ev *events.Event) error
 }
 
-// Stats are the numbers that the engine reports for metrics.
+// Stats holds the values that the engine reports for metrics.
 type Stats struct {
-	Ready   error            // nil, or why the engine does not answer
-	Frozen  map[string]error // streams that take no writes
+	Ready   error            // nil if ready, otherwise the reason
+	Frozen  map[string]error // streams that are not accepting writes
 	Applied uint64           // records stored by this process
 	Runs    int
 	Waiting int
 	Workers []events.WorkerInfo
-	Sources []events.DefinitionSource // that this engine watches
-	Differ  []string                  // folders of definitions whose copies here are not what is in force from them
-	Engines []events.EngineInfo       // that are alive, this one first
+	Sources []events.DefinitionSource // sources that this engine watches
+	Differ  []string                  // definition directories whose local copies differ from the active definitions
+	Engines []events.EngineInfo       // live engines, this one first
 
-	Degraded      map[string]string // what does not work though the engine is ready, by kind (see Degradations)
+	Degraded      map[string]string // failures of a ready engine, by component (see Degradations)
 	Store         Store
-	Stuck         int            // environments that runs have locked that have ended
-	Needed        map[string]int // live workers by kind of task that the workflows in force have
-	Ended         map[string]int // runs by outcome, since this process began
-	Undelivered   int            // notifications that reached nobody, likewise
-	OldestWaiting time.Time      // start of the oldest run that waits for people
-	Queues        []Queue        // tasks that wait for workers, of this engine's partitions
-	Asked         time.Time      // when the oldest approval was asked for that is open, likewise; zero for none
-	Held          int            // runs that cannot go on before somebody changes something, likewise
-	Full          bool           // the store refuses what is new
+	Stuck         int            // environments locked by finished runs
+	Needed        map[string]int // number of live workers for each task kind that the active workflows use
+	Ended         map[string]int // finished runs by outcome, since startup
+	Undelivered   int            // undelivered notifications since startup
+	OldestWaiting time.Time      // start time of the oldest run that waits for users
+	Queues        []Queue        // queued tasks in this engine's partitions
+	Asked         time.Time      // when the oldest open approval in this engine's partitions was requested; zero if none
+	Held          int            // runs in this engine's partitions that are blocked until a user intervenes
+	Full          bool           // the store rejects new data
 	Ending        []events.EndingCredential
-	LateReviews   int // runs with broken glass that nobody has reviewed in time
+	LateReviews   int // runs with an emergency override whose review is overdue
 }
 
-// Queue is the tasks of a kind that wait for workers.
+// Queue describes the queued tasks of one kind.
 type Queue struct {
 	Kind    string
-	Workers string // of that kind: WorkersNone, WorkersBusy or WorkersFree
+	Workers string // worker availability: WorkersNone, WorkersBusy or WorkersFree
 	Tasks   int
-	Since   time.Time // of the oldest
+	Since   time.Time // when the oldest task was queued
 }
 
-// How the workers are for whom tasks wait.
+// Availability of the workers for a queue.
 const (
 	WorkersNone = "none"
 	WorkersBusy = "busy"
-	WorkersFree = "free" // tasks that wait all the same do not get to them
+	WorkersFree = "free" // tasks that stay queued are not reaching the workers
 )
 
-// Degradations are the kinds of what can fail in an engine that stays ready.
+// Degradations lists the components that can fail while an engine stays ready.
 var Degradations = []string{"partitions", "record", "timers", "store", "definitions", "environments", "connections"}
 
-// Store is how much is stored, as it was seen lately.
+// Store is the most recently observed storage usage.
 type Store struct {
-	Used, Limit int64 // in bytes, of all streams; Limit is 0 when it is not known
-	DiskFree    int64 // of the embedded server's disk; -1 with a server apart
+	Used, Limit int64 // bytes in all streams; Limit is 0 if unknown
+	DiskFree    int64 // free bytes on the embedded server's disk; -1 with an external server
 	Streams     []Fill
 }
 
-// Fill is how full a stream is.
+// Fill is the storage usage of one stream.
 type Fill struct {
 	Stream      string
 	Used, Limit int64
-	Drops       bool // it drops its oldest and never refuses
+	Drops       bool // when full, the stream drops its oldest messages instead of rejecting writes
 }
 
-// Options configure the API.
+// Options configures the API.
 type Options struct {
 	Service Service
-	// Authenticate is asked at each request, and before each piece of a stream.
+	// Authenticate is called for each request, and before each write to a stream.
 	Authenticate func(token string) (events.Principal, bool)
-	// WhyNot says why a token that was known counts no more; nil where nobody
-	// knows. It may be nil.
+	// WhyNot returns why a previously valid token is no longer accepted, or nil if the
+	// reason is unknown. The field may be nil.
 	WhyNot func(token string) error
 	Stats  func() Stats
-	// PushSecret signs the webhooks of Git servers, upon which Pushed makes
-	// repositories of definitions be looked at and says how many. Without one
-	// no such webhook is taken.
+	// PushSecret verifies push webhooks from Git servers; if it is empty, they are
+	// rejected. For each one, Pushed polls the repositories of definitions and returns
+	// their number.
 	PushSecret string
 	Pushed     func() int
-	// Webhooks take what services send to connections; nil where there are none.
+	// Webhooks receives the webhooks of connections. It may be nil.
 	Webhooks Webhooks
-	// Flags answer programs that ask for feature flags.
+	// Flags evaluates feature flags for applications.
 	Flags Flags
-	// Tickets let them hear of changes; nil where they do not.
+	// Tickets authorizes subscriptions to flag changes. It may be nil.
 	Tickets Tickets
-	// Backup writes a copy of the installation; nil when there is none to be had.
+	// Backup writes a backup of the installation. It is nil if backups are unavailable.
 	Backup func(ctx context.Context, w io.Writer) error
-	// Console has the pages for people, at every address that the API does not
-	// have. It lets people in by itself. It may be nil.
+	// Console serves the web console at every path that the API does not use, and does
+	// its own authentication. It may be nil.
 	Console http.Handler
-	// URL is what others reach the API by, where a proxy is in front.
+	// URL is the external URL of the API if it is behind a proxy.
 	URL     string
 	Version string
 	Log     *slog.Logger
 }
 
-// New gives the handler of the whole API.
-func New(o Options) http.Handler { return newServer(o).handler() }
+// New returns the handler for the whole API.
+func New(o Options) http.Handler { return newServer(o).newHandler() }
 
-// Times that nobody has asked to configure.
+// Timeouts and intervals that are not configurable.
 const (
-	answerTimeout = 30 * time.Second // the same as on the bus
-	heartbeat     = 15 * time.Second // of an idle stream of events
-	readTimeout   = 10 * time.Second // for a request's body
+	requestTimeout    = 30 * time.Second // the same as on the bus
+	heartbeatInterval = 15 * time.Second // for an idle event stream
+	readTimeout       = 10 * time.Second // for a request's body
 )
 
-// server is the API. Its fields do not change once handler was called.
+// server implements the API. Its fields do not change after newHandler is called.
 type server struct {
-	o         Options
-	mux       *http.ServeMux
-	metrics   *metrics
-	origins   *http.CrossOriginProtection
-	heartbeat time.Duration
-	large     chan struct{} // places for large webhooks
+	o                 Options
+	mux               *http.ServeMux
+	metrics           *metrics
+	originCheck       *http.CrossOriginProtection
+	heartbeatInterval time.Duration
+	largeWebhookSlots chan struct{} // limits concurrent large webhooks
 
-	evaluating chan struct{} // places for evaluations of flags
-	watching   chan struct{} // places for those who are told of their changes
-	document   []byte        // the OpenAPI description
+	evaluationSlots chan struct{} // limits concurrent flag evaluations
+	flagStreamSlots chan struct{} // limits concurrent streams of flag changes
+	openAPIDocument []byte        // encoded as JSON
 }
 
 func newServer(o Options) *server {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	return &server{o: o, mux: http.NewServeMux(), metrics: newMetrics(o), origins: ownOrigins(o.URL), heartbeat: heartbeat, large: make(chan struct{}, largeAtOnce), evaluating: make(chan struct{}, evaluators()), watching: make(chan struct{}, maxWatching)}
+	return &server{o: o, mux: http.NewServeMux(), metrics: newMetrics(o), originCheck: newOriginCheck(o.URL), heartbeatInterval: heartbeatInterval, largeWebhookSlots: make(chan struct{}, maxConcurrentLargeWebhooks), evaluationSlots: make(chan struct{}, maxConcurrentEvaluations()), flagStreamSlots: make(chan struct{}, maxFlagStreams)}
 }
 
-// handler registers every route and puts the guard before them.
-func (s *server) handler() http.Handler {
-	s.operations()
-	s.mux.HandleFunc("GET /v1/events", s.stream)
-	s.mux.HandleFunc("POST /v1/events", s.webhook)
-	s.mux.HandleFunc(handshakeRoute, s.handshake)
-	s.mux.HandleFunc(gitRoute, s.gitHook)
-	s.mux.HandleFunc(webhookRoute, s.connectionHook)
-	s.mux.HandleFunc(backupRoute, s.backup)
+// newHandler registers every route and wraps them in the middleware.
+func (s *server) newHandler() http.Handler {
+	s.registerOperations()
+	s.mux.HandleFunc("GET /v1/events", s.streamEvents)
+	s.mux.HandleFunc("POST /v1/events", s.receiveEvents)
+	s.mux.HandleFunc(handshakeRoute, s.serveHandshake)
+	s.mux.HandleFunc(gitRoute, s.serveGitWebhook)
+	s.mux.HandleFunc(webhookRoute, s.serveConnectionWebhook)
+	s.mux.HandleFunc(backupRoute, s.serveBackup)
 	s.mux.HandleFunc(flagRoute, s.evaluateFlag)
 	s.mux.HandleFunc(flagsRoute, s.evaluateFlags)
-	s.mux.HandleFunc(preflightRoute, s.preflight)
-	s.mux.HandleFunc(changesRoute, s.flagChanges)
-	s.mux.HandleFunc("GET /openapi.json", s.describe)
-	s.mux.HandleFunc("GET /livez", s.live)
-	s.mux.HandleFunc("GET /readyz", s.ready)
+	s.mux.HandleFunc(preflightRoute, s.servePreflight)
+	s.mux.HandleFunc(flagChangesRoute, s.streamFlagChanges)
+	s.mux.HandleFunc("GET /openapi.json", s.serveOpenAPI)
+	s.mux.HandleFunc("GET /livez", s.serveLiveness)
+	s.mux.HandleFunc("GET /readyz", s.serveReadiness)
 	s.mux.Handle("GET /metrics", s.metrics.handler())
-	return s.guard()
+	return s.middleware()
 }

@@ -15,23 +15,23 @@ const (
 	backupType  = "application/x-tar"
 )
 
-// backup sends a copy of the whole installation. One that fails half-way ends
-// the connection: half an answer must not look like a whole one.
-func (s *server) backup(w http.ResponseWriter, r *http.Request) {
+// serveBackup streams a backup of the installation. If it fails partway, it aborts
+// the connection, so that a partial backup does not look complete.
+func (s *server) serveBackup(w http.ResponseWriter, r *http.Request) {
 	if s.o.Backup == nil {
 		newProblem(http.StatusNotFound, events.CodeNotFound, "this server makes no backups").write(w, r)
 		return
 	}
-	if _, err := s.answer(r.Context(), events.VerbBackup, nil); err != nil { // which stands in the audit log
+	if _, err := s.callService(r.Context(), events.VerbBackup, nil); err != nil { // checks permission and writes the audit log entry
 		if p, ok := errors.AsType[*problem](err); ok {
 			p.write(w, r)
 		}
 		return
 	}
-	out := &patient{w: w, c: http.NewResponseController(w)}
+	out := &deadlineWriter{w: w, c: http.NewResponseController(w)}
 	w.Header().Set("Content-Type", backupType)
 	w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="penstock-%s.tar"`, time.Now().UTC().Format("20060102T150405Z")))
-	who := callerOf(r.Context())
+	who := callerFromContext(r.Context())
 	s.o.Log.Info("sending a backup", "by", who.Name)
 	if err := s.o.Backup(r.Context(), out); err != nil {
 		s.o.Log.Error("a backup failed", "by", who.Name, "error", err)
@@ -43,14 +43,15 @@ func (s *server) backup(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// patient writes to a client as long as it takes something now and then.
-type patient struct {
+// deadlineWriter extends the write deadline before each write, so that a slow client
+// stays connected as long as it makes progress.
+type deadlineWriter struct {
 	w    io.Writer
 	c    *http.ResponseController
 	sent bool
 }
 
-func (p *patient) Write(b []byte) (int, error) {
+func (p *deadlineWriter) Write(b []byte) (int, error) {
 	if err := p.c.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 		return 0, err
 	}

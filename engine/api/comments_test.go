@@ -18,8 +18,8 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/service"
 )
 
-// TestTheDescriptionHasTheCommentsOfTheCode compares comments.json with the code.
-func TestTheDescriptionHasTheCommentsOfTheCode(t *testing.T) {
+// TestOpenAPIComments_MatchCode checks that comments.json is up to date.
+func TestOpenAPIComments_MatchCode(t *testing.T) {
 	all := map[string]map[string]string{}
 	for _, dir := range []string{"../../events", "."} {
 		files, err := filepath.Glob(filepath.Join(dir, "*.go"))
@@ -33,7 +33,7 @@ func TestTheDescriptionHasTheCommentsOfTheCode(t *testing.T) {
 			}
 			for _, decl := range file.Decls {
 				if g, ok := decl.(*ast.GenDecl); ok && g.Tok == token.TYPE && !strings.HasSuffix(name, "_test.go") {
-					typeComments(g, all)
+					collectTypeComments(g, all)
 				}
 			}
 		}
@@ -47,7 +47,7 @@ func TestTheDescriptionHasTheCommentsOfTheCode(t *testing.T) {
 			}
 		}
 	}
-	used := described(t)["components"].(map[string]any)["schemas"].(map[string]any)
+	used := fetchOpenAPI(t)["components"].(map[string]any)["schemas"].(map[string]any)
 	for _, o := range service.Operations {
 		used[o.Takes.Name()] = true
 	}
@@ -63,42 +63,44 @@ func TestTheDescriptionHasTheCommentsOfTheCode(t *testing.T) {
 		if err := os.WriteFile("comments.json", want.Bytes(), 0o644); err != nil {
 			t.Fatal(err)
 		}
-	} else if !bytes.Equal(want.Bytes(), comments) {
+	} else if !bytes.Equal(want.Bytes(), commentsJSON) {
 		t.Error("comments.json is not what the comments of the code say: go test ./engine/api -run Comments -update")
 	}
 }
 
-// typeComments reads those of a declaration of types. The field "" is the type itself.
-func typeComments(g *ast.GenDecl, all map[string]map[string]string) {
+// collectTypeComments adds the comments of the struct types in a declaration. The
+// field "" holds the comment of the type itself.
+func collectTypeComments(g *ast.GenDecl, all map[string]map[string]string) {
 	for _, spec := range g.Specs {
 		typ := spec.(*ast.TypeSpec)
 		s, ok := typ.Type.(*ast.StructType)
 		if !ok {
 			continue
 		}
-		said := map[string]string{"": sentences(typ.Name.Name, g.Doc)}
+		docs := map[string]string{"": commentToDescription(typ.Name.Name, g.Doc)}
 		for _, f := range s.Fields.List {
 			if f.Tag == nil || len(f.Names) == 0 {
 				continue
 			}
 			name, _, _ := strings.Cut(reflect.StructTag(strings.Trim(f.Tag.Value, "`")).Get("json"), ",")
-			text := sentences("", f.Comment)
+			text := commentToDescription("", f.Comment)
 			if text == "" {
-				text = sentences(f.Names[0].Name, f.Doc)
+				text = commentToDescription(f.Names[0].Name, f.Doc)
 			}
 			if name != "" && text != "" {
-				said[name] = text
+				docs[name] = text
 			}
 		}
-		if len(said) > 1 || said[""] != "" {
+		if len(docs) > 1 || docs[""] != "" {
 			r, n := utf8.DecodeRuneInString(typ.Name.Name)
-			all[string(unicode.ToUpper(r))+typ.Name.Name[n:]] = said
+			all[string(unicode.ToUpper(r))+typ.Name.Name[n:]] = docs
 		}
 	}
 }
 
-// sentences gives a comment as the description has it: without the name that it begins with.
-func sentences(name string, c *ast.CommentGroup) string {
+// commentToDescription converts a comment to an OpenAPI description, dropping the
+// leading name.
+func commentToDescription(name string, c *ast.CommentGroup) string {
 	text := strings.Join(strings.Fields(c.Text()), " ")
 	if rest, ok := strings.CutPrefix(text, name+" "); ok && name != "" {
 		text = strings.TrimPrefix(strings.TrimPrefix(rest, "is "), "are ")
@@ -106,7 +108,7 @@ func sentences(name string, c *ast.CommentGroup) string {
 	if text == "" {
 		return ""
 	}
-	if first, _, _ := strings.Cut(text, " "); strings.HasSuffix(first, ":") || !strings.ContainsAny(first, ",:") { // else it is a value
+	if first, _, _ := strings.Cut(text, " "); strings.HasSuffix(first, ":") || !strings.ContainsAny(first, ",:") { // otherwise it is a literal value
 		r, n := utf8.DecodeRuneInString(text)
 		text = string(unicode.ToUpper(r)) + text[n:]
 	}

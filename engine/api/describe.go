@@ -17,24 +17,24 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// comments are those of the types that the API takes and gives, by their name, and of their
-// fields. A test writes them from the code:
+// commentsJSON holds the doc comments of the API's request and response types and
+// their fields, by name. A test generates it from the code:
 //
 //	go test ./engine/api -run Comments -update
 //
 //go:embed comments.json
-var comments []byte
+var commentsJSON []byte
 
-var said = func() (all map[string]map[string]string) {
-	if err := json.Unmarshal(comments, &all); err != nil {
+var typeDocs = func() (all map[string]map[string]string) {
+	if err := json.Unmarshal(commentsJSON, &all); err != nil {
 		panic("comments.json: " + err.Error())
 	}
 	return all
 }()
 
-// usual says what fields are whose comment would only repeat their name, and the bodies that
-// several routes share.
-var usual = map[string]string{
+// defaultDocs describes the fields whose comment would only repeat their name, and
+// the bodies that several routes share.
+var defaultDocs = map[string]string{
 	"ErrorDetail": "One thing that is wrong with a request.", "DecisionBody": "A decision on an approval.", "PauseBody": "A pause of a run, or its end.",
 	"SwitchFlagBody": "Where to switch a flag.", "WordBody": "Something that is said of an approval.", "commit": "Its name.", "field": "Its name.", "id": "Its id.", "instance": "Name of the engine.",
 	"retryable": "Another attempt may succeed.", "source": "Where it comes from.", "text": "The text.", "type": "Its type.",
@@ -45,56 +45,59 @@ var usual = map[string]string{
 	"until": "Until when.", "url": "Where it answers.", "user": "Name of the user.", "value": "The value.", "what": "The request.", "worker": "The worker.", "workers": "The live workers.", "workflow": "Name of the workflow.",
 }
 
-// periods say how parameters name a period.
-var periods = map[string]string{
+// periodParamDocs describes the parameters that specify a period.
+var periodParamDocs = map[string]string{
 	"from": "First day, in UTC, or a time with its zone.", "to": "Last day, which is in the period, or a time, which is not.",
 	"since": "How long the period is, or its first day.", "until": "Last day of the period; today where it is missing.",
 }
 
-// samples are examples of parameters and of members of bodies.
-var samples = map[string]any{
+// exampleValues holds examples of parameters and body fields, by name.
+var exampleValues = map[string]any{
 	"at": "2026-10-01T12:00:00Z", "by": "ana", "content": "sha256:5f8c", "environment": "production", "expression": "inputs.commit", "flag": "new-checkout", "from": "2026-10-01",
 	"repository": "acme/checkout", "run": "01976b3e9d1c", "status": "waiting", "text": "round totals", "to": "2026-12-31", "until": "2026-12-31", "workflow": "release", "zone": "Europe/Stockholm",
 }
 
-// meaning says what a field of a type is.
-func meaning(of, field string) string { return cmp.Or(said[of][field], usual[field]) }
+// fieldDoc returns the description of a field of a type.
+func fieldDoc(typeName, field string) string {
+	return cmp.Or(typeDocs[typeName][field], defaultDocs[field])
+}
 
-// newOperation reads from the type of a request how it is made over HTTP.
+// newOperation derives the HTTP parameters and body of a route from its request
+// type.
 func newOperation(schemas huma.Registry, of service.Operation, route service.Route) *operation {
 	o := &operation{Operation: of, Route: route, schemas: schemas}
-	taken, needed := map[string]string{}, map[string]bool{} // defaults, and whether they must be there
+	defaults, required := map[string]string{}, map[string]bool{} // both by field name
 	order := map[string]int{}
 	for field := range strings.FieldsSeq(strings.TrimPrefix(route.Fields, "-")) {
 		name, initial, _ := strings.Cut(field, "=")
 		name, must := strings.CutSuffix(name, "!")
-		taken[name], needed[name], order[name] = initial, must, 1+len(order)
-		if _, known := of.Takes.FieldByNameFunc(func(s string) bool { return strings.EqualFold(s, name) }); !known { // see complete
-			o.add(name, "query", false, &huma.Schema{Type: huma.TypeString, Description: periods[name]}, initial)
+		defaults[name], required[name], order[name] = initial, must, 1+len(order)
+		if _, known := of.Takes.FieldByNameFunc(func(s string) bool { return strings.EqualFold(s, name) }); !known { // see translateRequest
+			o.addParam(name, "query", false, &huma.Schema{Type: huma.TypeString, Description: periodParamDocs[name]}, initial)
 		}
 	}
-	body := &huma.Schema{Type: huma.TypeObject, Description: cmp.Or(usual[route.Body], route.Summary+"."), Properties: map[string]*huma.Schema{}, AdditionalProperties: false}
+	body := &huma.Schema{Type: huma.TypeObject, Description: cmp.Or(defaultDocs[route.Body], route.Summary+"."), Properties: map[string]*huma.Schema{}, AdditionalProperties: false}
 	for _, f := range reflect.VisibleFields(of.Takes) {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		s, must := o.member(f, name)
-		name = strings.TrimSuffix(name, "Ms") // over HTTP times are in seconds
-		initial, takes := taken[name]
-		must = must || needed[name]
+		s, must := o.fieldSchema(f, name)
+		name = strings.TrimSuffix(name, "Ms") // HTTP uses seconds
+		initial, takes := defaults[name]
+		must = must || required[name]
 		switch {
 		case name == "id":
-			o.keyed = true
+			o.hasIdempotencyKey = true
 		case strings.Contains(route.Path, "{"+name+"}"):
-			o.add(name, "path", true, s, "")
+			o.addParam(name, "path", true, s, "")
 		case !takes && route.Fields != "":
 		case route.Body == "":
-			o.add(name, "query", must, s, initial)
+			o.addParam(name, "query", must, s, initial)
 		default:
 			if body.Properties[name] = s; must {
 				body.Required = append(body.Required, name)
 			}
 		}
 		if must && !strings.Contains(route.Path, "{"+name+"}") {
-			notEmpty(s)
+			requireNonEmpty(s)
 		}
 	}
 	slices.SortStableFunc(o.params, func(a, b *huma.Param) int { return order[a.Name] - order[b.Name] })
@@ -106,15 +109,15 @@ func newOperation(schemas huma.Registry, of service.Operation, route service.Rou
 	return o
 }
 
-// add adds a parameter. Its default is sent where it is missing.
-func (o *operation) add(name, in string, must bool, s *huma.Schema, initial string) {
-	if initial != "" {
-		s.Default = initial
-		if n, err := strconv.ParseInt(initial, 10, 64); err == nil {
+// addParam adds a parameter. Its default is used when a request omits it.
+func (o *operation) addParam(name, in string, required bool, s *huma.Schema, defaultValue string) {
+	if defaultValue != "" {
+		s.Default = defaultValue
+		if n, err := strconv.ParseInt(defaultValue, 10, 64); err == nil {
 			s.Default = n
 		}
 	}
-	p := &huma.Param{Name: name, In: in, Description: s.Description, Required: must, Schema: s}
+	p := &huma.Param{Name: name, In: in, Description: s.Description, Required: required, Schema: s}
 	if in == "query" {
 		p.Explode = new(false)
 	}
@@ -126,7 +129,7 @@ func (o *operation) add(name, in string, must bool, s *huma.Schema, initial stri
 	o.params = append(o.params, p)
 }
 
-func notEmpty(s *huma.Schema) {
+func requireNonEmpty(s *huma.Schema) {
 	one := 1
 	switch s.Type {
 	case huma.TypeString:
@@ -137,12 +140,12 @@ func notEmpty(s *huma.Schema) {
 	s.PrecomputeMessages()
 }
 
-// member describes a field of a request, with the limits of its validate tag, and whether it
-// must be there.
-func (o *operation) member(f reflect.StructField, name string) (s *huma.Schema, must bool) {
+// fieldSchema returns the schema of a request field, with the limits from its
+// validate tag, and whether the field is required.
+func (o *operation) fieldSchema(f reflect.StructField, name string) (s *huma.Schema, required bool) {
 	s = huma.SchemaFromField(o.schemas, f, "")
-	s.Description, s.Nullable = meaning(o.Takes.Name(), name), false
-	if sample := samples[name]; sample != nil && s.Type == huma.TypeString {
+	s.Description, s.Nullable = fieldDoc(o.Takes.Name(), name), false
+	if sample := exampleValues[name]; sample != nil && s.Type == huma.TypeString {
 		s.Examples = []any{sample}
 	}
 	switch {
@@ -153,42 +156,43 @@ func (o *operation) member(f reflect.StructField, name string) (s *huma.Schema, 
 	case name == "at" && s.Type == huma.TypeInteger:
 		s.Minimum = new(1.0)
 	case f.Type == reflect.TypeFor[time.Time]() && (name == "from" || name == "to"):
-		s.Format, s.Description = "", periods[name] // days are taken, too
+		s.Format, s.Description = "", periodParamDocs[name] // dates are accepted too
 	}
 	for rule := range strings.SplitSeq(f.Tag.Get("validate"), ",") {
 		key, value, _ := strings.Cut(rule, "=")
 		n, _ := strconv.Atoi(value)
 		switch {
-		case key == "dive": // the rest is about elements
-			return s, must
+		case key == "dive": // the remaining rules apply to elements
+			return s, required
 		case key == "required":
-			must = true
+			required = true
 		case key == "gte" && s.Minimum == nil:
 			s.Minimum = new(float64(n))
 		case key == "max" && s.Type == huma.TypeString:
 			s.MaxLength = &n
 		case key == "max" && s.Type == huma.TypeArray:
 			s.MaxItems = &n
-		case key == "oneof" && name != "status": // which generated clients have as a text
+		case key == "oneof" && name != "status": // status is a plain string in generated clients
 			for word := range strings.FieldsSeq(value) {
 				s.Enum = append(s.Enum, word)
 			}
 		}
 	}
 	s.PrecomputeMessages()
-	return s, must
+	return s, required
 }
 
-// command reports whether all that is answered is what came of the request.
-func (o *operation) command() bool { return o.Gives == reflect.TypeFor[events.Answer]() }
+// isCommand reports whether the response contains only the outcome of the request.
+func (o *operation) isCommand() bool { return o.Gives == reflect.TypeFor[events.Answer]() }
 
-// starts reports whether the answer is a new run.
-func (o *operation) starts() bool {
+// startsRun reports whether the response is a new run.
+func (o *operation) startsRun() bool {
 	return o.Gives == reflect.TypeFor[*events.RunView]() && strings.HasPrefix(o.Path, http.MethodPost)
 }
 
-// statuses are the errors that an operation has beside those of every one.
-func (o *operation) statuses() []int {
+// extraErrorStatuses returns the error statuses that an operation has in addition to
+// the common ones.
+func (o *operation) extraErrorStatuses() []int {
 	switch {
 	case o.Errors != nil:
 		return o.Errors
@@ -200,26 +204,26 @@ func (o *operation) statuses() []int {
 	return nil
 }
 
-// describe describes an operation.
-func (o *operation) describe() *huma.Operation {
+// openAPIOperation returns the OpenAPI description of the operation.
+func (o *operation) openAPIOperation() *huma.Operation {
 	ok, gives, example := http.StatusOK, o.Gives, o.Answered
-	if o.starts() {
+	if o.startsRun() {
 		ok = http.StatusCreated
 	}
-	if o.command() {
+	if o.isCommand() {
 		gives, example = reflect.TypeFor[outcome](), outcome{events.StatusApplied, 15}
 	}
-	op := describe(o.schemas, o.ID, o.Path, o.Summary, o.About, o.statuses()...)
+	op := newOpenAPIOperation(o.schemas, o.ID, o.Path, o.Summary, o.About, o.extraErrorStatuses()...)
 	op.Parameters = slices.Clone(o.params)
 	done := &huma.Response{Description: "Done.", Headers: map[string]*huma.Param{}, Content: map[string]*huma.MediaType{}}
 	op.Responses[strconv.Itoa(ok)] = done
 	text := &huma.Schema{Type: huma.TypeString}
-	if o.keyed {
-		op.Parameters = append(op.Parameters, &huma.Param{Name: keyHeader, In: "header", Schema: keySchema,
+	if o.hasIdempotencyKey {
+		op.Parameters = append(op.Parameters, &huma.Param{Name: idempotencyHeader, In: "header", Schema: idempotencyKeySchema,
 			Description: "Chosen by the caller: a request with the same key is the same one. One is made when it is missing."})
-		done.Headers[keyHeader] = &huma.Param{Description: "The key of this request.", Schema: text}
+		done.Headers[idempotencyHeader] = &huma.Param{Description: "The key of this request.", Schema: text}
 	}
-	if o.starts() {
+	if o.startsRun() {
 		done.Headers["Location"] = &huma.Param{Description: "Path of the run.", Schema: text}
 	}
 	if o.body != nil {

@@ -30,8 +30,9 @@ func readDocs(t *testing.T) string {
 	return string(p)
 }
 
-// words splits a line of shell into words; it knows quotes and one variable.
-func words(t *testing.T, line string) (out []string) {
+// splitShellWords splits a shell command into words. It handles quotes and the two
+// variables that the docs use.
+func splitShellWords(t *testing.T, line string) (out []string) {
 	t.Helper()
 	line = strings.NewReplacer("$PENSTOCK_TOKEN", "t-user", "$PENSTOCK_HTTP", "http://127.0.0.1:8420").Replace(line)
 	var word strings.Builder
@@ -62,21 +63,21 @@ func words(t *testing.T, line string) (out []string) {
 	return out
 }
 
-// curl is one curl command of the documentation.
-type curl struct {
+// curlCommand is one curl command from the documentation.
+type curlCommand struct {
 	route, body string
 	headers     []string
 }
 
-func curls(t *testing.T, doc string) (out []curl) {
+func parseCurlCommands(t *testing.T, doc string) (out []curlCommand) {
 	t.Helper()
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(doc, -1) {
 		for line := range strings.Lines(strings.ReplaceAll(block[1], "\\\n", "")) {
 			if !strings.HasPrefix(line, "curl ") {
 				continue
 			}
-			c, method, url := curl{}, "GET", ""
-			args := words(t, strings.TrimSpace(line))[1:]
+			c, method, url := curlCommand{}, "GET", ""
+			args := splitShellWords(t, strings.TrimSpace(line))[1:]
 			for i := 0; i < len(args); i++ {
 				switch args[i] {
 				case "-N":
@@ -111,15 +112,15 @@ func curls(t *testing.T, doc string) (out []curl) {
 	return out
 }
 
-func TestEveryCurlOfTheDocumentationWorks(t *testing.T) {
+func TestDocumentation_CurlCommandsWork(t *testing.T) {
 	t.Parallel()
-	list := curls(t, readDocs(t))
+	list := parseCurlCommands(t, readDocs(t))
 	if len(list) < 15 {
 		t.Fatalf("only %d commands were found", len(list))
 	}
 	for _, c := range list {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-		f := &fake{answers: func(_ context.Context, verb string, _ []byte) events.Answer {
+		f := &fakeService{respond: func(_ context.Context, verb string, _ []byte) events.Answer {
 			return events.Answer{Status: events.StatusApplied, Result: []byte(`{}`)}
 		}}
 		method, path, _ := strings.Cut(c.route, " ")
@@ -130,29 +131,29 @@ func TestEveryCurlOfTheDocumentationWorks(t *testing.T) {
 		r.RemoteAddr = "127.0.0.1:5000"
 		w := httptest.NewRecorder()
 		if strings.HasPrefix(c.route, "GET /v1/events") {
-			f.answers = func(_ context.Context, _ string, _ []byte) events.Answer {
-				if f.count() > 1 {
-					cancel() // it has begun, and does not end by itself
+			f.respond = func(_ context.Context, _ string, _ []byte) events.Answer {
+				if f.callCount() > 1 {
+					cancel() // the stream has started and would never end
 				}
 				return events.Answer{Status: events.StatusApplied, Result: []byte(`{}`)}
 			}
 		}
-		New(options(f)).ServeHTTP(w, r)
+		New(testOptions(f)).ServeHTTP(w, r)
 		cancel()
 		if w.Code >= 300 {
 			t.Errorf("%s: %d %s", c.route, w.Code, w.Body)
 		}
-		if strings.HasPrefix(path, "/v1/") && f.count() == 0 {
+		if strings.HasPrefix(path, "/v1/") && f.callCount() == 0 {
 			t.Errorf("%s: the service was not asked", c.route)
 		}
 	}
 }
 
-func TestThePageListsTheRequestsAndWhatTheyTake(t *testing.T) {
-	doc := described(t)
+func TestHTTPPage_ListsRoutesAndFields(t *testing.T) {
+	doc := fetchOpenAPI(t)
 	schemas := doc["components"].(map[string]any)["schemas"].(map[string]any)
 	var rows [][]string
-	for path, item := range describedPaths(t) {
+	for path, item := range fetchOpenAPIPaths(t) {
 		for method, operation := range item {
 			operation := operation.(map[string]any)
 			var takes []string
@@ -187,14 +188,14 @@ func TestThePageListsTheRequestsAndWhatTheyTake(t *testing.T) {
 	pages.Holds(t, "docs/http.md", "requests", pages.Table([]string{"request", "does", "takes"}, rows...), *update)
 }
 
-func TestThePageListsTheCodesOfProblems(t *testing.T) {
+func TestHTTPPage_ListsErrorCodes(t *testing.T) {
 	var rows [][]string
-	for code, p := range problems {
-		rows = append(rows, []string{strconv.Itoa(p.status), "`" + code + "`", p.means})
+	for code, p := range errorCodes {
+		rows = append(rows, []string{strconv.Itoa(p.status), "`" + code + "`", p.description})
 	}
 	slices.SortFunc(rows, slices.Compare)
 	pages.Holds(t, "docs/http.md", "problems", pages.Table([]string{"status", "code", "means"}, rows...), *update)
 }
 
-// The service of the engine is one that this API can offer.
+// The engine's service must implement Service.
 var _ Service = (*service.Service)(nil)

@@ -20,7 +20,7 @@ import (
 	"github.com/penstock-cd/penstock/integration/running"
 )
 
-const definitions = `apiVersion: penstock/v1
+const releaseYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: release}
 spec:
@@ -49,21 +49,21 @@ spec:
     - {roles: [release-manager], allow: [run.start, run.approve, run.cancel, run.read]}
 `
 
-// server is a real engine with the credentials of some principals.
-type server struct {
+// testServer is a real engine with tokens for several principals.
+type testServer struct {
 	t      *testing.T
 	url    string
 	tokens map[string]string
 }
 
-func start(t *testing.T) *server {
+func startTestServer(t *testing.T) *testServer {
 	dir := t.TempDir()
 	running.Engine(t, engine.Options{Dir: dir, Owned: true, Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", Sync: "lazy"})
 	cred, err := bus.ReadCredential(filepath.Join(dir, engine.AdminFile))
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &server{t: t, url: cred.HTTP, tokens: map[string]string{"admin": cred.Token}}
+	s := &testServer{t: t, url: cred.HTTP, tokens: map[string]string{"admin": cred.Token}}
 	conn, err := bus.Connect(t.Context(), cred)
 	if err != nil {
 		t.Fatal(err)
@@ -80,8 +80,9 @@ func start(t *testing.T) *server {
 	return s
 }
 
-// send sends a request as somebody and decodes the answer into out.
-func (s *server) send(as, route, body string, want int, out any, headers ...string) http.Header {
+// send sends a request as a principal, checks its status and decodes the response
+// into out.
+func (s *testServer) send(as, route, body string, want int, out any, headers ...string) http.Header {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
@@ -115,9 +116,9 @@ func (s *server) send(as, route, body string, want int, out any, headers ...stri
 	return resp.Header
 }
 
-// follow reads a stream until take says that it has seen enough, and gives
-// the last cursor. take gets each event with its id in the stream, if it has one.
-func (s *server) follow(query, last string, take func(ev events.Event, id string) bool) (cursor string) {
+// readEventStream reads events until take returns true, and returns the last cursor.
+// take gets each event with its stream ID, if it has one.
+func (s *testServer) readEventStream(query, last string, take func(ev events.Event, id string) bool) (cursor string) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
@@ -166,22 +167,22 @@ type problem struct {
 	Applied      *events.Applied
 }
 
-func apply(content string) string {
+func applyRequestBody(content string) string {
 	p, _ := json.Marshal(map[string]any{"files": []events.SourceFile{{Name: "release.yaml", Content: content}}})
 	return string(p)
 }
 
-func TestARunGoesItsWayOverHTTP(t *testing.T) {
+func TestRunLifecycle_OverHTTP(t *testing.T) {
 	t.Parallel()
-	s := start(t)
+	s := startTestServer(t)
 	var p problem
-	s.send("nobody", "POST /v1/definitions", apply(definitions), 403, &p)
-	s.send("admin", "POST /v1/definitions", apply("apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: bad}\nspec: {initial: nowhere}\n"), 422, &p)
+	s.send("nobody", "POST /v1/definitions", applyRequestBody(releaseYAML), 403, &p)
+	s.send("admin", "POST /v1/definitions", applyRequestBody("apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: bad}\nspec: {initial: nowhere}\n"), 422, &p)
 	if p.Applied == nil || !strings.Contains(p.Detail, "release.yaml:") {
 		t.Errorf("a bad definition is refused with %+v", p)
 	}
-	s.send("admin", "POST /v1/definitions", apply(definitions), 200, nil)
-	more := strings.Replace(apply("apiVersion: penstock/v1\nkind: Roles\nmetadata: {name: more}\nspec: {roles: {release-manager: {users: [nobody]}}}\n"), "{", `{"noWeaker":true,`, 1)
+	s.send("admin", "POST /v1/definitions", applyRequestBody(releaseYAML), 200, nil)
+	more := strings.Replace(applyRequestBody("apiVersion: penstock/v1\nkind: Roles\nmetadata: {name: more}\nspec: {roles: {release-manager: {users: [nobody]}}}\n"), "{", `{"noWeaker":true,`, 1)
 	s.send("admin", "POST /v1/definitions", more, 422, &p)
 	if !strings.Contains(p.Detail, "role release-manager: gained the member nobody") {
 		t.Errorf("a change that weakens is refused with %+v", p)
@@ -192,7 +193,7 @@ func TestARunGoesItsWayOverHTTP(t *testing.T) {
 		t.Errorf("in force are %+v", defs.Definitions)
 	}
 
-	// a start, once
+	// Starting a run is idempotent.
 	const body = `{"workflow":"release","inputs":{"commit":"abc","migration":20261218153012345}}`
 	var run, again events.RunView
 	h := s.send("marta", "POST /v1/runs", body, 201, &run, "Idempotency-Key", "k1")
@@ -217,15 +218,15 @@ func TestARunGoesItsWayOverHTTP(t *testing.T) {
 		t.Errorf("waiting are %+v", list.Runs)
 	}
 
-	// its events, up to the request for approval; then the connection breaks
+	// Read events up to the approval request, then disconnect.
 	var seen []string
 	query := "?after=0&run=" + run.ID[:12]
-	cursor := s.follow(query, "", func(ev events.Event, id string) bool {
+	cursor := s.readEventStream(query, "", func(ev events.Event, id string) bool {
 		seen = append(seen, events.ShortType(ev.Type))
 		return id != "" && slices.Contains(seen, "approval.requested")
 	})
 
-	// an approval, bound to what was shown
+	// An approval is bound to the content that was shown.
 	var why events.WhyView
 	s.send("li", "GET /v1/runs/"+run.ID[:12]+"/why", "", 200, &why)
 	if len(why.Waiting) != 1 || why.Waiting[0].Content == "" {
@@ -256,7 +257,7 @@ func TestARunGoesItsWayOverHTTP(t *testing.T) {
 		t.Errorf("the run is %s, %s", run.Status, run.Outcome)
 	}
 
-	// what happened, proven
+	// The records verify.
 	var records events.Records
 	var audit events.Verification
 	s.send("marta", "GET /v1/runs/"+run.ID+"/records", "", 200, &records)
@@ -277,8 +278,8 @@ func TestARunGoesItsWayOverHTTP(t *testing.T) {
 		t.Errorf("the server is at %s, it says %s", s.url, info.HTTP)
 	}
 
-	// the stream goes on where it was broken off: nothing is missing, nothing comes twice
-	s.follow(query, cursor, func(ev events.Event, _ string) bool {
+	// The stream resumes without gaps or duplicates.
+	s.readEventStream(query, cursor, func(ev events.Event, _ string) bool {
 		seen = append(seen, events.ShortType(ev.Type))
 		return ev.Type == events.RunFinished
 	})
@@ -291,10 +292,10 @@ func TestARunGoesItsWayOverHTTP(t *testing.T) {
 	}
 }
 
-func TestAnEventOverTheWebhookStartsARun(t *testing.T) {
+func TestPublishEvent_StartsRun(t *testing.T) {
 	t.Parallel()
-	s := start(t)
-	s.send("admin", "POST /v1/definitions", apply(definitions), 200, nil)
+	s := startTestServer(t)
+	s.send("admin", "POST /v1/definitions", applyRequestBody(releaseYAML), 200, nil)
 	const event = `{"specversion":"1.0","id":"1","source":"ci.example.com/shop","type":"com.example.commit","data":{"commit":"abc"}}`
 	s.send("ci.example.com", "POST /v1/events", event, 202, nil, "Content-Type", events.ContentType)
 	s.send("ci.example.com", "POST /v1/events", event, 202, nil, "Content-Type", events.ContentType) // the same event
@@ -304,7 +305,7 @@ func TestAnEventOverTheWebhookStartsARun(t *testing.T) {
 	s.send("admin", "POST /v1/events", strings.Replace(event, `"id":"1"`, `"id":"last"`, 1), 202, nil, "Content-Type", events.ContentType)
 
 	started := map[string]int{}
-	s.follow("?after=0&types=run.started", "", func(ev events.Event, _ string) bool {
+	s.readEventStream("?after=0&types=run.started", "", func(ev events.Event, _ string) bool {
 		h, err := events.DecodeHappening(&ev)
 		if err != nil || h.Cause == nil {
 			t.Fatalf("%v in %+v", err, ev)

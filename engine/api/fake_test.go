@@ -16,106 +16,106 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// asked is one request that the fake service got.
-type asked struct {
+// serviceCall is one request that the fake service received.
+type serviceCall struct {
 	who  service.Principal
 	verb string
 	body string
 }
 
-// fake is a service that answers what a test says.
-type fake struct {
-	mu       sync.Mutex
-	asked    []asked
-	ingested []*events.Event
-	by       []string // publishers of ingested
-	answers  func(ctx context.Context, verb string, body []byte) events.Answer
-	ingest   func(n int) error // for the nth event
+// fakeService is a Service whose responses a test controls.
+type fakeService struct {
+	mu         sync.Mutex
+	calls      []serviceCall
+	ingested   []*events.Event
+	publishers []string // one for each event in ingested
+	respond    func(ctx context.Context, verb string, body []byte) events.Answer
+	ingestErr  func(n int) error // result for the nth event
 }
 
-func (f *fake) Handle(ctx context.Context, who service.Principal, verb string, body []byte) events.Answer {
+func (f *fakeService) Handle(ctx context.Context, who service.Principal, verb string, body []byte) events.Answer {
 	f.mu.Lock()
-	f.asked = append(f.asked, asked{who, verb, string(body)})
+	f.calls = append(f.calls, serviceCall{who, verb, string(body)})
 	f.mu.Unlock()
-	if f.answers == nil {
+	if f.respond == nil {
 		return events.Answer{Status: events.StatusApplied, Record: 7, Result: json.RawMessage(`{}`)}
 	}
-	return f.answers(ctx, verb, body)
+	return f.respond(ctx, verb, body)
 }
 
-func (f *fake) Ingest(_ context.Context, publisher string, ev *events.Event) error {
+func (f *fakeService) Ingest(_ context.Context, publisher string, ev *events.Event) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.ingest != nil {
-		if err := f.ingest(len(f.ingested)); err != nil {
+	if f.ingestErr != nil {
+		if err := f.ingestErr(len(f.ingested)); err != nil {
 			return err
 		}
 	}
-	f.ingested, f.by = append(f.ingested, ev), append(f.by, publisher)
+	f.ingested, f.publishers = append(f.ingested, ev), append(f.publishers, publisher)
 	return nil
 }
 
-func (f *fake) last(t *testing.T) asked {
+func (f *fakeService) lastCall(t *testing.T) serviceCall {
 	t.Helper()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.asked) == 0 {
+	if len(f.calls) == 0 {
 		t.Fatal("the service was not asked")
 	}
-	return f.asked[len(f.asked)-1]
+	return f.calls[len(f.calls)-1]
 }
 
-func (f *fake) count() int {
+func (f *fakeService) callCount() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return len(f.asked) + len(f.ingested)
+	return len(f.calls) + len(f.ingested)
 }
 
-// always is a service that gives every request the same answer.
-func always(a events.Answer) *fake {
-	return &fake{answers: func(context.Context, string, []byte) events.Answer { return a }}
+// fixedAnswerService returns a service that gives every request the same response.
+func fixedAnswerService(a events.Answer) *fakeService {
+	return &fakeService{respond: func(context.Context, string, []byte) events.Answer { return a }}
 }
 
-// tokens of the principals that tests know.
-var tokens = map[string]events.Principal{
+// testTokens maps the tokens that tests use to their principals.
+var testTokens = map[string]events.Principal{
 	"t-user":      {Kind: "user", Name: "marta"},
 	"t-admin":     {Kind: "admin", Name: "admin"},
 	"t-worker":    {Kind: "worker", Name: "w1", Pool: "default"},
 	"t-publisher": {Kind: "publisher", Name: "ci.example.com"},
 }
 
-// safe is a log that may be read while it is written.
-type safe struct {
+// syncBuffer is a log buffer that is safe for concurrent use.
+type syncBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (s *safe) Write(p []byte) (int, error) {
+func (s *syncBuffer) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.b.Write(p)
 }
 
-func (s *safe) String() string {
+func (s *syncBuffer) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.b.String()
 }
 
-func options(f Service) Options {
+func testOptions(f Service) Options {
 	return Options{Service: f, Version: "v0.0.0-test", Stats: func() Stats { return Stats{} },
-		Authenticate: func(t string) (events.Principal, bool) { p, ok := tokens[t]; return p, ok }}
+		Authenticate: func(t string) (events.Principal, bool) { p, ok := testTokens[t]; return p, ok }}
 }
 
-func optionsWithLog(f Service) (Options, *safe) {
-	log := &safe{}
-	o := options(f)
+func optionsWithLog(f Service) (Options, *syncBuffer) {
+	log := &syncBuffer{}
+	o := testOptions(f)
 	o.Log = slog.New(slog.NewTextHandler(log, nil))
 	return o, log
 }
 
-// call sends a request as a principal; headers are name, value, name, value.
-func call(t testing.TB, h http.Handler, token, route, body string, headers ...string) *httptest.ResponseRecorder {
+// doRequest sends a request with a token. headers alternates names and values.
+func doRequest(t testing.TB, h http.Handler, token, route, body string, headers ...string) *httptest.ResponseRecorder {
 	t.Helper()
 	method, path, _ := strings.Cut(route, " ")
 	r := httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
@@ -138,15 +138,15 @@ func call(t testing.TB, h http.Handler, token, route, body string, headers ...st
 	return w
 }
 
-// wantProblem checks that a response is a problem and gives it.
+// wantProblem checks that a response is a problem, and returns it.
 func wantProblem(t *testing.T, w *httptest.ResponseRecorder, status int, code string) problem {
 	t.Helper()
 	var p problem
 	if err := json.Unmarshal(w.Body.Bytes(), &p); err != nil {
 		t.Fatalf("status %d, body %q: not a problem: %v", w.Code, w.Body, err)
 	}
-	if got := w.Header().Get("Content-Type"); got != problemType {
-		t.Errorf("content type %q, want %q", got, problemType)
+	if got := w.Header().Get("Content-Type"); got != problemMediaType {
+		t.Errorf("content type %q, want %q", got, problemMediaType)
 	}
 	if w.Code != status || p.Status != status || p.Code != code {
 		t.Errorf("status %d, problem %+v, want %d %s", w.Code, p, status, code)
@@ -157,15 +157,15 @@ func wantProblem(t *testing.T, w *httptest.ResponseRecorder, status int, code st
 	return p
 }
 
-// deadline ends a test that waits for something that does not come.
-func deadline(t *testing.T) context.Context {
+// contextWithTimeout returns a context that keeps a test from hanging.
+func contextWithTimeout(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// client sends a request to a real server.
-func client(ctx context.Context, t *testing.T, url, token string, headers ...string) *http.Response {
+// httpGet sends a GET request to a real server.
+func httpGet(ctx context.Context, t *testing.T, url, token string, headers ...string) *http.Response {
 	t.Helper()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {

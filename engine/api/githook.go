@@ -8,40 +8,40 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// gitRoute is a request that proves with a signature who sends it.
+// gitRoute is the push webhook of Git servers. It is authenticated by a signature.
 const gitRoute = "POST /v1/webhooks/git"
 
-// maxPush is the largest body of a webhook of a Git server, in bytes.
-const maxPush = 4 << 20
+// maxPushBytes is the size limit for the body of a push webhook.
+const maxPushBytes = 4 << 20
 
-// looked says that repositories are being asked for something new.
+// looked is the response to a push webhook.
 type looked struct {
 	Sources int `json:"sources" doc:"How many repositories are being looked at." example:"1"`
 }
 
-// gitHook takes the webhook of a Git server: whatever it says, repositories of
-// definitions are looked at at once. Nothing in it is believed but its
-// signature, and it brings nothing in: what counts is what the repository has.
-func (s *server) gitHook(w http.ResponseWriter, r *http.Request) {
+// serveGitWebhook polls the repositories of definitions immediately. It checks only
+// the signature and ignores the payload: definitions always come from the repository
+// itself.
+func (s *server) serveGitWebhook(w http.ResponseWriter, r *http.Request) {
 	if err := s.verifyPush(w, r); err != nil {
-		fail(w, r, err)
+		writeError(w, r, err)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusAccepted)
-	json.NewEncoder(w).Encode(looked{s.o.Pushed()}) // the client is gone if this fails
+	json.NewEncoder(w).Encode(looked{s.o.Pushed()}) // fails only if the client disconnected
 }
 
 func (s *server) verifyPush(w http.ResponseWriter, r *http.Request) error {
 	if s.o.PushSecret == "" || s.o.Pushed == nil {
 		return newProblem(http.StatusNotFound, events.CodeNotFound, "this server takes no webhook of Git servers: it was started without --webhook-secret")
 	}
-	body, err := readAll(w, r, maxPush)
+	body, err := readLimitedBody(w, r, maxPushBytes)
 	if err != nil {
 		return err
 	}
 	if why := webhook.Wrong(r.Header, body, s.o.PushSecret); why != "" {
-		return newProblem(http.StatusUnauthorized, codeUnauthenticated, why).with("WWW-Authenticate", "Signature")
+		return newProblem(http.StatusUnauthorized, codeUnauthenticated, why).withHeader("WWW-Authenticate", "Signature")
 	}
 	return nil
 }

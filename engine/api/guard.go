@@ -20,93 +20,94 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// public are the routes that take no token. Those of webhooks take a signature.
+// handshakeRoute is the validation request of the CloudEvents webhook specification.
 const handshakeRoute = "OPTIONS /v1/events"
 
-var public = []string{"GET /livez", "GET /readyz", "GET /openapi.json", gitRoute, webhookRoute, handshakeRoute, preflightRoute, changesRoute}
+var publicRoutes = []string{"GET /livez", "GET /readyz", "GET /openapi.json", gitRoute, webhookRoute, handshakeRoute, preflightRoute, flagChangesRoute}
 
-// allowed are the kinds of principals that a route takes, where these are
-// others than people. What a person may do is the service's decision.
+// allowedKinds lists the principal kinds for the routes that accept something other
+// than userKinds. The service decides what each user may do.
 var (
-	people  = []string{bus.KindUser, bus.KindAdmin}
-	clients = []string{bus.KindClient}
-	allowed = map[string][]string{"POST /v1/events": {bus.KindUser, bus.KindAdmin, bus.KindPublisher}, backupRoute: {bus.KindAdmin},
-		flagRoute: clients, flagsRoute: clients}
+	userKinds    = []string{bus.KindUser, bus.KindAdmin}
+	clientKinds  = []string{bus.KindClient}
+	allowedKinds = map[string][]string{"POST /v1/events": {bus.KindUser, bus.KindAdmin, bus.KindPublisher}, backupRoute: {bus.KindAdmin},
+		flagRoute: clientKinds, flagsRoute: clientKinds}
 )
 
 type contextKey int
 
 const (
-	keyRequest contextKey = iota
+	keyRequestID contextKey = iota
 	keyCaller
 )
 
-// caller is who sent a request.
+// caller is the authenticated sender of a request.
 type caller struct {
 	service.Principal
 	token        string
-	environments []string // of a client: those whose flags it reads; all where empty
+	environments []string // for a client, the environments whose flags it may read; empty means all
 }
 
-func callerOf(ctx context.Context) caller {
+func callerFromContext(ctx context.Context) caller {
 	c, _ := ctx.Value(keyCaller).(caller)
 	return c
 }
 
 func requestID(ctx context.Context) string {
-	id, _ := ctx.Value(keyRequest).(string)
+	id, _ := ctx.Value(keyRequestID).(string)
 	return id
 }
 
-var goodID = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
+var requestIDPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 
-// guard is what every request passes, from the outside in: it gets an id, is
-// counted and survives a panic; then it must come from no other origin, find
-// a route, and show a token that may use it.
-func (s *server) guard() http.Handler {
+// middleware returns the handler that every request passes through. It assigns a
+// request ID, records metrics and recovers from panics. It then checks the origin,
+// the route and the token.
+func (s *server) middleware() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		id := r.Header.Get("X-Request-Id")
-		if !goodID.MatchString(id) {
+		if !requestIDPattern.MatchString(id) {
 			id = uuid.NewString()
 		}
 		h := w.Header()
 		h.Set("X-Request-Id", id)
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Cache-Control", "no-store")
-		r = s.identify(r, id)
+		r = s.withIdentity(r, id)
 		next, route := s.mux.Handler(r)
 		if isFlagRoute(route) {
-			openToPages(h)
+			allowAnyOrigin(h)
 		}
-		rec := &recorder{ResponseWriter: w}
+		rec := &statusRecorder{ResponseWriter: w}
 		start := time.Now()
-		defer s.finish(rec, r, cmp.Or(route, "none"), start)
+		defer s.finishRequest(rec, r, cmp.Or(route, "none"), start)
 		if strings.HasPrefix(r.URL.Path, "/ofrep/") {
 			newProblem(http.StatusNotFound, events.CodeNotFound, "the base URL of a provider of flags names the environment, such as /flags/production").write(rec, r)
 			return
 		}
-		if s.o.Console != nil && route == "" && !strings.HasPrefix(r.URL.Path, "/v1/") && noRoute(next, r).Status == http.StatusNotFound && s.origins.Check(r) == nil {
+		if s.o.Console != nil && route == "" && !strings.HasPrefix(r.URL.Path, "/v1/") && noRouteProblem(next, r).Status == http.StatusNotFound && s.originCheck.Check(r) == nil {
 			s.o.Console.ServeHTTP(rec, r)
 			return
 		}
-		if id, isRun := strings.CutPrefix(r.URL.Path, "/v1/runs/"); isRun && !strings.Contains(id, "/") && s.o.Console != nil && browser(r) && r.Header.Get("Authorization") == "" {
-			http.Redirect(rec, r, "/runs/"+url.PathEscape(id), http.StatusFound) // messages link to the address that programs use, too
+		if id, isRun := strings.CutPrefix(r.URL.Path, "/v1/runs/"); isRun && !strings.Contains(id, "/") && s.o.Console != nil && isBrowserRequest(r) && r.Header.Get("Authorization") == "" {
+			http.Redirect(rec, r, "/runs/"+url.PathEscape(id), http.StatusFound) // notifications may link to the API URL of a run
 			return
 		}
-		if p := s.refuse(r, route); p != nil {
+		if p := s.authorizeRequest(r, route); p != nil {
 			p.write(rec, r)
 			return
 		}
 		if route == "" {
-			noRoute(next, r).write(rec, r)
+			noRouteProblem(next, r).write(rec, r)
 			return
 		}
 		s.mux.ServeHTTP(rec, r)
 	})
 }
 
-// finish counts a request, and answers one whose handler panicked.
-func (s *server) finish(w *recorder, r *http.Request, route string, start time.Time) {
+// finishRequest records a request's metrics and turns a handler panic into an error
+// response.
+func (s *server) finishRequest(w *statusRecorder, r *http.Request, route string, start time.Time) {
 	cause := recover()
 	if cause != nil && cause != http.ErrAbortHandler {
 		s.o.Log.Error("a request caused a panic in the API", "route", route, "request", requestID(r.Context()), "panic", fmt.Sprint(cause), "stack", string(debug.Stack()))
@@ -117,37 +118,37 @@ func (s *server) finish(w *recorder, r *http.Request, route string, start time.T
 		}
 	}
 	status := cmp.Or(w.status, http.StatusOK)
-	s.metrics.observe(route, status, time.Since(start))
-	s.o.Log.Debug("request", "route", route, "status", status, "by", callerOf(r.Context()).Name, "request", requestID(r.Context()))
+	s.metrics.observeRequest(route, status, time.Since(start))
+	s.o.Log.Debug("request", "route", route, "status", status, "by", callerFromContext(r.Context()).Name, "request", requestID(r.Context()))
 	if cause != nil {
-		panic(http.ErrAbortHandler) // half an answer must not look like a whole one
+		panic(http.ErrAbortHandler) // a partial response must not look complete
 	}
 }
 
-// ownOrigins refuses what pages of other origins send. A proxy may call the engine
-// by another name than browsers call the proxy.
-func ownOrigins(at string) *http.CrossOriginProtection {
+// newOriginCheck returns the protection against cross-origin requests. It trusts
+// externalURL, because a proxy may rewrite the Host header.
+func newOriginCheck(externalURL string) *http.CrossOriginProtection {
 	p := http.NewCrossOriginProtection()
-	if u, err := url.Parse(at); err == nil && u.Host != "" {
-		_ = p.AddTrustedOrigin(u.Scheme + "://" + u.Host) // one that is no origin is none of a browser
+	if u, err := url.Parse(externalURL); err == nil && u.Host != "" {
+		_ = p.AddTrustedOrigin(u.Scheme + "://" + u.Host) // a browser never sends an invalid origin
 	}
 	return p
 }
 
-// refuse gives the problem that keeps a request out; nil when none does.
-func (s *server) refuse(r *http.Request, route string) *problem {
-	if err := s.origins.Check(r); err != nil && !isFlagRoute(route) {
+// authorizeRequest returns the problem for which a request is rejected, or nil.
+func (s *server) authorizeRequest(r *http.Request, route string) *problem {
+	if err := s.originCheck.Check(r); err != nil && !isFlagRoute(route) {
 		return newProblem(http.StatusForbidden, events.CodeDenied, "the request comes from a page of another origin: "+err.Error())
 	}
-	if slices.Contains(public, route) || route == "GET /metrics" && local(r) {
+	if slices.Contains(publicRoutes, route) || route == "GET /metrics" && isLocalRequest(r) {
 		return nil
 	}
-	who := callerOf(r.Context())
+	who := callerFromContext(r.Context())
 	if who.token == "" {
-		return s.unauthenticated(tokenOf(r), route)
+		return s.unauthenticatedProblem(bearerToken(r), route)
 	}
-	kinds := people
-	if other := allowed[route]; other != nil {
+	kinds := userKinds
+	if other := allowedKinds[route]; other != nil {
 		kinds = other
 	}
 	if !slices.Contains(kinds, who.Kind) {
@@ -157,8 +158,8 @@ func (s *server) refuse(r *http.Request, route string) *problem {
 	return nil
 }
 
-// unauthenticated says why a token, or none, lets nobody in.
-func (s *server) unauthenticated(token, route string) *problem {
+// unauthenticatedProblem returns the 401 response for a missing or invalid token.
+func (s *server) unauthenticatedProblem(token, route string) *problem {
 	kind := "user"
 	if isFlagRoute(route) {
 		kind = "client"
@@ -172,21 +173,21 @@ func (s *server) unauthenticated(token, route string) *problem {
 			}
 		}
 	}
-	return newProblem(http.StatusUnauthorized, codeUnauthenticated, detail).with("WWW-Authenticate", challenge)
+	return newProblem(http.StatusUnauthorized, codeUnauthenticated, detail).withHeader("WWW-Authenticate", challenge)
 }
 
-// ended gives the problem of a caller whose token does not count any more; nil
-// when it does. Whoever waits on purpose is asked again before it is answered.
-func (s *server) ended(ctx context.Context) *problem {
-	token := callerOf(ctx).token
+// recheckToken returns a problem if the caller's token is no longer valid, and nil
+// otherwise. Long-polling requests call it before they respond.
+func (s *server) recheckToken(ctx context.Context) *problem {
+	token := callerFromContext(ctx).token
 	if _, ok := s.o.Authenticate(token); ok {
 		return nil
 	}
-	return s.unauthenticated(token, "")
+	return s.unauthenticatedProblem(token, "")
 }
 
-// tokenOf is the token that a request shows, if any.
-func tokenOf(r *http.Request) string {
+// bearerToken returns the bearer token of a request, or "".
+func bearerToken(r *http.Request) string {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") {
 		return ""
@@ -194,11 +195,11 @@ func tokenOf(r *http.Request) string {
 	return strings.TrimSpace(token)
 }
 
-// identify puts the request's id and who sent it into its context. A token
-// that is not known is nobody's.
-func (s *server) identify(r *http.Request, id string) *http.Request {
-	ctx := context.WithValue(r.Context(), keyRequest, id)
-	if token := tokenOf(r); token != "" {
+// withIdentity adds the request ID and the caller to the request's context. An
+// unknown token leaves the request anonymous.
+func (s *server) withIdentity(r *http.Request, id string) *http.Request {
+	ctx := context.WithValue(r.Context(), keyRequestID, id)
+	if token := bearerToken(r); token != "" {
 		if p, ok := s.o.Authenticate(token); ok {
 			c := caller{service.Principal{Kind: p.Kind, Name: p.Name, Pool: p.Pool, Via: "http"}, token, p.Environments}
 			ctx = context.WithValue(ctx, keyCaller, c)
@@ -207,57 +208,57 @@ func (s *server) identify(r *http.Request, id string) *http.Request {
 	return r.WithContext(ctx)
 }
 
-// local reports whether a request was made by a program on this host: over
-// the loopback interface, to a loopback name (a page that made its own name
-// point here is no such program), and not handed on by a proxy.
-func local(r *http.Request) bool {
+// isLocalRequest reports whether a request came from a program on this host: over
+// the loopback interface, to a loopback host name (which rules out DNS rebinding),
+// and not through a proxy.
+func isLocalRequest(r *http.Request) bool {
 	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Real-Ip", "Via"} {
 		if r.Header.Get(name) != "" {
 			return false
 		}
 	}
-	return loopback(r.RemoteAddr) && loopback(r.Host)
+	return isLoopback(r.RemoteAddr) && isLoopback(r.Host)
 }
 
-func loopback(hostport string) bool {
+func isLoopback(hostport string) bool {
 	host := (&url.URL{Host: hostport}).Hostname()
 	ip := net.ParseIP(host)
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// noRoute is the problem of a request that fits no route. The mux knows
-// whether it is the path or the method that does not fit.
-func noRoute(answer http.Handler, r *http.Request) *problem {
-	rec := &recorder{ResponseWriter: discard{http.Header{}}}
-	answer.ServeHTTP(rec, r)
+// noRouteProblem returns the problem for a request that matches no route. It runs
+// the mux's fallback handler to learn whether the path or the method is wrong.
+func noRouteProblem(fallback http.Handler, r *http.Request) *problem {
+	rec := &statusRecorder{ResponseWriter: discardWriter{http.Header{}}}
+	fallback.ServeHTTP(rec, r)
 	if rec.status == http.StatusMethodNotAllowed {
 		allow := rec.Header().Get("Allow")
-		return newProblem(http.StatusMethodNotAllowed, events.CodeInvalid, fmt.Sprintf("%s takes %s, not %s", r.URL.Path, allow, r.Method)).with("Allow", allow)
+		return newProblem(http.StatusMethodNotAllowed, events.CodeInvalid, fmt.Sprintf("%s takes %s, not %s", r.URL.Path, allow, r.Method)).withHeader("Allow", allow)
 	}
 	return newProblem(http.StatusNotFound, events.CodeNotFound, fmt.Sprintf("there is nothing at %s; /openapi.json says what there is", r.URL.Path))
 }
 
-// discard is a response that nobody gets.
-type discard struct{ header http.Header }
+// discardWriter is an http.ResponseWriter that drops the response.
+type discardWriter struct{ header http.Header }
 
-func (d discard) Header() http.Header         { return d.header }
-func (d discard) Write(p []byte) (int, error) { return len(p), nil }
-func (d discard) WriteHeader(int)             {}
+func (d discardWriter) Header() http.Header         { return d.header }
+func (d discardWriter) Write(p []byte) (int, error) { return len(p), nil }
+func (d discardWriter) WriteHeader(int)             {}
 
-// recorder remembers the status of a response.
-type recorder struct {
+// statusRecorder captures the status code of a response.
+type statusRecorder struct {
 	http.ResponseWriter
 	status int
 }
 
-func (r *recorder) WriteHeader(status int) {
+func (r *statusRecorder) WriteHeader(status int) {
 	if r.status == 0 {
 		r.status = status
 	}
 	r.ResponseWriter.WriteHeader(status)
 }
 
-func (r *recorder) Write(p []byte) (int, error) {
+func (r *statusRecorder) Write(p []byte) (int, error) {
 	if r.status == 0 {
 		r.status = http.StatusOK
 	}
@@ -265,4 +266,4 @@ func (r *recorder) Write(p []byte) (int, error) {
 }
 
 // Unwrap lets http.ResponseController reach the connection.
-func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
+func (r *statusRecorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }

@@ -16,8 +16,8 @@ import (
 	"github.com/penstock-cd/penstock/integration/pages"
 )
 
-// routes are all routes that are not public, with a body where one is needed.
-var routes = map[string]string{
+// protectedRoutes maps routes that require a token to a valid body.
+var protectedRoutes = map[string]string{
 	"POST /v1/runs":       `{"workflow":"x"}`,
 	"GET /v1/runs":        "",
 	"GET /v1/runs/r1":     "",
@@ -41,104 +41,104 @@ var routes = map[string]string{
 	"GET /nowhere":                          "",
 }
 
-func TestNothingIsAnsweredWithoutAToken(t *testing.T) {
-	f := &fake{}
-	h := New(options(f))
-	for route, body := range routes {
+func TestAuth_RequiresToken(t *testing.T) {
+	f := &fakeService{}
+	h := New(testOptions(f))
+	for route, body := range protectedRoutes {
 		for name, header := range map[string]string{"none": "", "unknown": "Bearer nobody", "empty": "Bearer ", "another scheme": "Basic t-user", "bare": "t-user"} {
-			w := call(t, h, "", route, body, "Authorization", header)
+			w := doRequest(t, h, "", route, body, "Authorization", header)
 			wantProblem(t, w, 401, "unauthenticated")
 			if !strings.HasPrefix(w.Header().Get("WWW-Authenticate"), "Bearer ") {
 				t.Errorf("%s, token %s: WWW-Authenticate %q", route, name, w.Header().Get("WWW-Authenticate"))
 			}
 		}
 	}
-	if w := call(t, h, "", "GET /v1/runs?token=t-user&access_token=t-user", ""); w.Code != 401 {
+	if w := doRequest(t, h, "", "GET /v1/runs?token=t-user&access_token=t-user", ""); w.Code != 401 {
 		t.Errorf("a token in the URL, where logs keep it, is taken: %d", w.Code)
 	}
-	if f.count() != 0 {
+	if f.callCount() != 0 {
 		t.Error("the service was asked")
 	}
 }
 
-func TestProgramsMayNotDoWhatPeopleDo(t *testing.T) {
-	f := &fake{}
-	h := New(options(f))
-	for route, body := range routes {
-		wantProblem(t, call(t, h, "t-worker", route, body), 403, "denied")
+func TestAuth_DeniesWorkersAndPublishersOnUserRoutes(t *testing.T) {
+	f := &fakeService{}
+	h := New(testOptions(f))
+	for route, body := range protectedRoutes {
+		wantProblem(t, doRequest(t, h, "t-worker", route, body), 403, "denied")
 		if route != "POST /v1/events" {
-			wantProblem(t, call(t, h, "t-publisher", route, body), 403, "denied")
+			wantProblem(t, doRequest(t, h, "t-publisher", route, body), 403, "denied")
 		}
 	}
-	if f.count() != 0 {
+	if f.callCount() != 0 {
 		t.Error("the service was asked")
 	}
-	if w := call(t, h, "t-publisher", "POST /v1/events", routes["POST /v1/events"]); w.Code != 202 {
+	if w := doRequest(t, h, "t-publisher", "POST /v1/events", protectedRoutes["POST /v1/events"]); w.Code != 202 {
 		t.Errorf("a publisher may not publish: %d %s", w.Code, w.Body)
 	}
 }
 
-func TestTheSchemeOfATokenHasNoCase(t *testing.T) {
-	if w := call(t, New(options(&fake{})), "", "GET /v1/runs", "", "Authorization", "bearer  t-user"); w.Code != 200 {
+func TestAuth_SchemeIsCaseInsensitive(t *testing.T) {
+	if w := doRequest(t, New(testOptions(&fakeService{})), "", "GET /v1/runs", "", "Authorization", "bearer  t-user"); w.Code != 200 {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 }
 
-func TestProbesAndDescriptionTakeNoToken(t *testing.T) {
-	h := New(options(&fake{}))
+func TestAuth_ProbesAndOpenAPIArePublic(t *testing.T) {
+	h := New(testOptions(&fakeService{}))
 	for _, route := range []string{"GET /livez", "GET /readyz", "GET /openapi.json", "HEAD /livez"} {
-		if w := call(t, h, "", route, ""); w.Code != 200 {
+		if w := doRequest(t, h, "", route, ""); w.Code != 200 {
 			t.Errorf("%s: %d", route, w.Code)
 		}
 	}
 }
 
-func TestPagesOfOtherOriginsChangeNothing(t *testing.T) {
-	f := &fake{}
-	h := New(options(f))
-	for route, body := range routes {
+func TestCrossOriginPage_CannotPost(t *testing.T) {
+	f := &fakeService{}
+	h := New(testOptions(f))
+	for route, body := range protectedRoutes {
 		if !strings.HasPrefix(route, "POST ") {
 			continue
 		}
-		wantProblem(t, call(t, h, "t-user", route, body, "Sec-Fetch-Site", "cross-site"), 403, "denied")
-		wantProblem(t, call(t, h, "t-user", route, body, "Origin", "https://evil.example"), 403, "denied")
-		if f.count() != 0 {
+		wantProblem(t, doRequest(t, h, "t-user", route, body, "Sec-Fetch-Site", "cross-site"), 403, "denied")
+		wantProblem(t, doRequest(t, h, "t-user", route, body, "Origin", "https://evil.example"), 403, "denied")
+		if f.callCount() != 0 {
 			t.Fatalf("%s: the service was asked", route)
 		}
-		if w := call(t, h, "t-user", route, body, "Origin", "http://penstock.example", "Host", "penstock.example"); w.Code >= 300 {
+		if w := doRequest(t, h, "t-user", route, body, "Origin", "http://penstock.example", "Host", "penstock.example"); w.Code >= 300 {
 			t.Errorf("%s from a page of its own: %d %s", route, w.Code, w.Body)
 		}
-		f.asked = nil
+		f.calls = nil
 	}
 }
 
-func TestWhatIsNotThereIsSaidSo(t *testing.T) {
-	h := New(options(&fake{}))
-	wantProblem(t, call(t, h, "t-user", "GET /v1/nothing", ""), 404, "not_found")
-	wantProblem(t, call(t, h, "t-user", "GET /docs", ""), 404, "not_found")
-	w := call(t, h, "t-user", "DELETE /v1/runs", "")
+func TestRouting_UnknownPathOrMethod(t *testing.T) {
+	h := New(testOptions(&fakeService{}))
+	wantProblem(t, doRequest(t, h, "t-user", "GET /v1/nothing", ""), 404, "not_found")
+	wantProblem(t, doRequest(t, h, "t-user", "GET /docs", ""), 404, "not_found")
+	w := doRequest(t, h, "t-user", "DELETE /v1/runs", "")
 	wantProblem(t, w, 405, "invalid")
 	if allow := w.Header().Get("Allow"); !strings.Contains(allow, "GET") || !strings.Contains(allow, "POST") {
 		t.Errorf("Allow: %q", allow)
 	}
 }
 
-func TestTheRequestIdIsEchoedWhenItIsOne(t *testing.T) {
-	h := New(options(&fake{}))
-	if got := call(t, h, "t-user", "GET /v1/runs", "", "X-Request-Id", "abc-1.2_3").Header().Get("X-Request-Id"); got != "abc-1.2_3" {
+func TestRequestID_EchoedIfValid(t *testing.T) {
+	h := New(testOptions(&fakeService{}))
+	if got := doRequest(t, h, "t-user", "GET /v1/runs", "", "X-Request-Id", "abc-1.2_3").Header().Get("X-Request-Id"); got != "abc-1.2_3" {
 		t.Errorf("got %q", got)
 	}
 	for _, bad := range []string{"", "a b", "<script>", strings.Repeat("x", 65)} {
-		if got := call(t, h, "t-user", "GET /v1/runs", "", "X-Request-Id", bad).Header().Get("X-Request-Id"); got == bad || len(got) != 36 {
+		if got := doRequest(t, h, "t-user", "GET /v1/runs", "", "X-Request-Id", bad).Header().Get("X-Request-Id"); got == bad || len(got) != 36 {
 			t.Errorf("%q became %q", bad, got)
 		}
 	}
 }
 
-func TestAPanicIsAnsweredAndLogged(t *testing.T) {
-	o, log := optionsWithLog(&fake{answers: func(context.Context, string, []byte) events.Answer { panic("of the moon") }})
+func TestHandlerPanic_Returns500AndLogs(t *testing.T) {
+	o, log := optionsWithLog(&fakeService{respond: func(context.Context, string, []byte) events.Answer { panic("of the moon") }})
 	for _, route := range []string{"GET /v1/runs", "GET /v1/events"} {
-		w := call(t, New(o), "t-user", route, "")
+		w := doRequest(t, New(o), "t-user", route, "")
 		wantProblem(t, w, 500, "internal")
 		if strings.Contains(w.Body.String(), "moon") || !strings.Contains(log.String(), "of the moon") {
 			t.Errorf("%s: body %s, log %s", route, w.Body, log)
@@ -146,33 +146,33 @@ func TestAPanicIsAnsweredAndLogged(t *testing.T) {
 	}
 }
 
-func TestReadinessSaysWhetherTheEngineWorks(t *testing.T) {
-	o := options(&fake{})
+func TestReadiness_ReflectsEngineStatus(t *testing.T) {
+	o := testOptions(&fakeService{})
 	h := New(o)
-	if w := call(t, h, "", "GET /readyz", ""); w.Code != 200 || w.Body.String() != "ready\n" {
+	if w := doRequest(t, h, "", "GET /readyz", ""); w.Code != 200 || w.Body.String() != "ready\n" {
 		t.Errorf("%d %q", w.Code, w.Body)
 	}
 	o.Stats = func() Stats { return Stats{Ready: errors.New("not connected to NATS"), Runs: 3} }
 	h = New(o)
-	if w := call(t, h, "", "GET /readyz?verbose", ""); w.Code != 503 || w.Body.String() != "not ready\n" || w.Header().Get("Retry-After") == "" {
+	if w := doRequest(t, h, "", "GET /readyz?verbose", ""); w.Code != 503 || w.Body.String() != "not ready\n" || w.Header().Get("Retry-After") == "" {
 		t.Errorf("a stranger is told %d %q", w.Code, w.Body)
 	}
-	if w := call(t, h, "t-user", "GET /readyz?verbose=1", ""); w.Code != 503 || !strings.Contains(w.Body.String(), "not connected to NATS") || !strings.Contains(w.Body.String(), "runs: 3") {
+	if w := doRequest(t, h, "t-user", "GET /readyz?verbose=1", ""); w.Code != 503 || !strings.Contains(w.Body.String(), "not connected to NATS") || !strings.Contains(w.Body.String(), "runs: 3") {
 		t.Errorf("a user is told %d %q", w.Code, w.Body)
 	}
-	if w := call(t, h, "", "GET /livez", ""); w.Code != 200 {
+	if w := doRequest(t, h, "", "GET /livez", ""); w.Code != 200 {
 		t.Errorf("alive though not ready: %d", w.Code)
 	}
 }
 
-func TestADegradedEngineStaysReadyAndSaysWhatDoesNotWork(t *testing.T) {
-	o := options(&fake{})
+func TestReadiness_DegradedEngineStaysReady(t *testing.T) {
+	o := testOptions(&fakeService{})
 	o.Stats = func() Stats { return Stats{Degraded: map[string]string{"partitions": "of 256, 1 is stopped"}} }
 	h := New(o)
-	if w := call(t, h, "t-user", "GET /readyz?verbose", ""); w.Code != 200 || !strings.Contains(w.Body.String(), "degraded: partitions: of 256, 1 is stopped") {
+	if w := doRequest(t, h, "t-user", "GET /readyz?verbose", ""); w.Code != 200 || !strings.Contains(w.Body.String(), "degraded: partitions: of 256, 1 is stopped") {
 		t.Errorf("%d %q", w.Code, w.Body)
 	}
-	text := call(t, h, "t-admin", "GET /metrics", "").Body.String()
+	text := doRequest(t, h, "t-admin", "GET /metrics", "").Body.String()
 	for _, want := range []string{"penstock_ready 1", `penstock_degraded{what="partitions"} 1`, `penstock_degraded{what="store"} 0`} {
 		if !strings.Contains(text, want) {
 			t.Errorf("metrics lack %s", want)
@@ -180,20 +180,20 @@ func TestADegradedEngineStaysReadyAndSaysWhatDoesNotWork(t *testing.T) {
 	}
 }
 
-func TestEveryMetricIsOnThePageAndEveryAlertHasItsMetrics(t *testing.T) {
+func TestMetrics_MatchMonitoringPageAndAlerts(t *testing.T) {
 	rules, err := os.ReadFile(filepath.FromSlash("../../deployments/prometheus-rules.yml"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := options(&fake{})
+	o := testOptions(&fakeService{})
 	o.Stats = func() Stats {
 		return Stats{Frozen: map[string]error{"S": errors.New("no answer")}, Differ: []string{"folder:x"}, Sources: []events.DefinitionSource{{Source: "folder:x"}}, Engines: []events.EngineInfo{{}},
 			Queues: []Queue{{Kind: "build", Workers: WorkersNone, Tasks: 1, Since: time.Now()}}, Needed: map[string]int{"build": 0}, Ended: map[string]int{"failed": 1}, Workers: []events.WorkerInfo{{Hello: events.Hello{Kinds: []string{"test"}}}},
 			Store: Store{Used: 1, Limit: 2, Streams: []Fill{{Stream: "S", Used: 1, Limit: 2}, {Stream: "D", Used: 1, Limit: 2, Drops: true}}}}
 	}
 	h := New(o)
-	call(t, h, "t-user", "GET /v1/runs", "")
-	text := call(t, h, "t-admin", "GET /metrics", "").Body.String()
+	doRequest(t, h, "t-user", "GET /v1/runs", "")
+	text := doRequest(t, h, "t-admin", "GET /metrics", "").Body.String()
 	for _, want := range []string{`penstock_kind_workers{kind="build"} 0`, `penstock_runs_ended_total{outcome="failed"} 1`, `penstock_stream_max_bytes{stream="S"} 2`} {
 		if !strings.Contains(text, want) {
 			t.Errorf("metrics lack %s", want)
@@ -237,16 +237,16 @@ func TestEveryMetricIsOnThePageAndEveryAlertHasItsMetrics(t *testing.T) {
 	}
 }
 
-func TestMetricsCountWithoutIds(t *testing.T) {
-	o := options(always(events.Answer{Status: events.StatusError, Code: events.CodeNotFound}))
+func TestMetrics_LabelsContainNoIDs(t *testing.T) {
+	o := testOptions(fixedAnswerService(events.Answer{Status: events.StatusError, Code: events.CodeNotFound}))
 	o.Stats = func() Stats {
 		hello := func(kinds ...string) events.WorkerInfo { return events.WorkerInfo{Hello: events.Hello{Kinds: kinds}} }
 		return Stats{Applied: 42, Runs: 5, Waiting: 2, Workers: []events.WorkerInfo{hello("build", "test"), hello("test", "test")}}
 	}
 	h := New(o)
-	call(t, h, "t-user", "GET /v1/runs/secret-run-id", "")
-	call(t, h, "t-user", "GET /nowhere/secret-path", "")
-	text := call(t, h, "t-admin", "GET /metrics", "").Body.String()
+	doRequest(t, h, "t-user", "GET /v1/runs/secret-run-id", "")
+	doRequest(t, h, "t-user", "GET /nowhere/secret-path", "")
+	text := doRequest(t, h, "t-admin", "GET /metrics", "").Body.String()
 	for _, want := range []string{`penstock_build_info{goversion="go`, `version="v0.0.0-test"} 1`, "penstock_records_total 42", "penstock_runs 5", "penstock_runs_waiting 2", "penstock_ready 1",
 		`penstock_workers{kind="build"} 1`, `penstock_workers{kind="test"} 2`, `penstock_http_request_duration_seconds_count{code="404",route="GET /v1/runs/{run}"} 1`,
 		`penstock_http_request_duration_seconds_count{code="404",route="none"} 1`, "go_goroutines", "process_start_time_seconds"} {
@@ -259,7 +259,7 @@ func TestMetricsCountWithoutIds(t *testing.T) {
 	}
 }
 
-func TestMetricsNeedNoTokenOnThisHostOnly(t *testing.T) {
+func TestMetrics_PublicOnlyOnLoopback(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		remote, host string
@@ -274,7 +274,7 @@ func TestMetricsNeedNoTokenOnThisHostOnly(t *testing.T) {
 		{"127.0.0.1:5000", "127.0.0.1:8420", []string{"X-Forwarded-For", "192.0.2.7"}, 401},
 		{"127.0.0.1:5000", "127.0.0.1:8420", []string{"Forwarded", "for=192.0.2.7"}, 401},
 	} {
-		h := New(options(&fake{}))
+		h := New(testOptions(&fakeService{}))
 		r := httptest.NewRequest("GET", "http://"+c.host+"/metrics", nil)
 		r.RemoteAddr = c.remote
 		for i := 0; i+1 < len(c.headers); i += 2 {
@@ -288,15 +288,15 @@ func TestMetricsNeedNoTokenOnThisHostOnly(t *testing.T) {
 	}
 }
 
-func TestABrokenAnswerIsNoWholeOne(t *testing.T) {
-	s := newServer(options(&fake{}))
+func TestHandlerPanic_AbortsPartialResponse(t *testing.T) {
+	s := newServer(testOptions(&fakeService{}))
 	s.mux.HandleFunc("GET /v1/half", func(w http.ResponseWriter, _ *http.Request) {
 		w.Write([]byte(strings.Repeat("x", 1<<16)))
 		panic("in the middle")
 	})
-	srv := httptest.NewServer(s.handler())
+	srv := httptest.NewServer(s.newHandler())
 	defer srv.Close()
-	resp := client(deadline(t), t, srv.URL+"/v1/half", "t-user")
+	resp := httpGet(contextWithTimeout(t), t, srv.URL+"/v1/half", "t-user")
 	n, err := resp.Body.Read(make([]byte, 1))
 	for err == nil {
 		n, err = resp.Body.Read(make([]byte, 4096))

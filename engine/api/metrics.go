@@ -14,17 +14,18 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// metrics are the numbers for Prometheus, in a registry of their own. No label
-// has an id of a run, commit or person: their number would have no end.
+// metrics holds the Prometheus metrics in their own registry. No label contains a
+// run, commit or user, because their cardinality is unbounded.
 type metrics struct {
-	registry *prometheus.Registry
-	requests *prometheus.HistogramVec
-	streams  prometheus.Gauge
-	log      *slog.Logger
+	registry    *prometheus.Registry
+	requests    *prometheus.HistogramVec
+	openStreams prometheus.Gauge
+	log         *slog.Logger
 }
 
-// longRequests are routes that wait on purpose, so that their times say nothing.
-var longRequests = map[string]bool{"GET /v1/events": true, "GET /v1/runs/{run}/output": true}
+// longPollRoutes are the routes that block on purpose, so that their durations are
+// meaningless.
+var longPollRoutes = map[string]bool{"GET /v1/events": true, "GET /v1/runs/{run}/output": true}
 
 func newMetrics(o Options) *metrics {
 	m := &metrics{
@@ -33,19 +34,19 @@ func newMetrics(o Options) *metrics {
 			Name: "penstock_http_request_duration_seconds", Help: "Time to answer HTTP requests; 0 for requests that wait on purpose.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30},
 		}, []string{"route", "code"}),
-		streams: prometheus.NewGauge(prometheus.GaugeOpts{Name: "penstock_event_streams", Help: "Clients that follow events over HTTP."}),
-		log:     o.Log,
+		openStreams: prometheus.NewGauge(prometheus.GaugeOpts{Name: "penstock_event_streams", Help: "Clients that follow events over HTTP."}),
+		log:         o.Log,
 	}
 	build := prometheus.NewGauge(prometheus.GaugeOpts{Name: "penstock_build_info", Help: "Always 1; the labels have the versions.",
 		ConstLabels: prometheus.Labels{"version": o.Version, "goversion": runtime.Version()}})
 	build.Set(1)
-	m.registry.MustRegister(m.requests, m.streams, build, engineNumbers{o.Stats},
+	m.registry.MustRegister(m.requests, m.openStreams, build, engineCollector{o.Stats},
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
 
-func (m *metrics) observe(route string, status int, took time.Duration) {
-	if longRequests[route] {
+func (m *metrics) observeRequest(route string, status int, took time.Duration) {
+	if longPollRoutes[route] {
 		took = 0
 	}
 	m.requests.WithLabelValues(route, strconv.Itoa(status)).Observe(took.Seconds())
@@ -56,72 +57,73 @@ func (m *metrics) handler() http.Handler {
 		ErrorLog: slog.NewLogLogger(m.log.Handler(), slog.LevelError)})
 }
 
-// engineNumbers reads the engine's numbers when they are asked for.
-type engineNumbers struct{ stats func() Stats }
+// engineCollector is a prometheus.Collector that reads the engine's Stats on each
+// scrape.
+type engineCollector struct{ stats func() Stats }
 
 var (
-	descReady     = prometheus.NewDesc("penstock_ready", "1 if the engine can take work.", nil, nil)
-	descRecords   = prometheus.NewDesc("penstock_records_total", "Records stored by this process.", nil, nil)
-	descRuns      = prometheus.NewDesc("penstock_runs", "Runs that the engine knows, including ended ones.", nil, nil)
-	descWaiting   = prometheus.NewDesc("penstock_runs_waiting", "Runs that wait for people.", nil, nil)
-	descSourceOK  = prometheus.NewDesc("penstock_definition_source_reachable", "1 if the source of definitions can be read.", []string{"source"}, nil)
-	descSourceBad = prometheus.NewDesc("penstock_definition_source_problems", "Problems that keep definitions out of force.", []string{"source"}, nil)
-	descDiffers   = prometheus.NewDesc("penstock_definition_source_differs", "1 if the folder on this host differs from the definitions in force.", []string{"source"}, nil)
-	descFrozen    = prometheus.NewDesc("penstock_stream_frozen", "1 for a stream that takes no writes; other streams have no line.", []string{"stream"}, nil)
-	descEngines   = prometheus.NewDesc("penstock_engines", "Live engines, as this one sees them.", nil, nil)
-	descHeld      = prometheus.NewDesc("penstock_partitions", "Partitions that this engine holds.", nil, nil)
-	descStopped   = prometheus.NewDesc("penstock_partitions_stopped", "Stopped partitions of this engine.", nil, nil)
-	descDiffer    = prometheus.NewDesc("penstock_partitions_differ", "Partitions of this engine with a decision that differs when it is repeated.", nil, nil)
-	descClock     = prometheus.NewDesc("penstock_clock_held", "1 while timers wait because a clock has stepped.", nil, nil)
-	descWorkers   = prometheus.NewDesc("penstock_workers", "Live workers by kind of task; a kind that nobody serves has no line.", []string{"kind"}, nil)
+	descReady             = prometheus.NewDesc("penstock_ready", "1 if the engine can take work.", nil, nil)
+	descRecords           = prometheus.NewDesc("penstock_records_total", "Records stored by this process.", nil, nil)
+	descRuns              = prometheus.NewDesc("penstock_runs", "Runs that the engine knows, including ended ones.", nil, nil)
+	descWaiting           = prometheus.NewDesc("penstock_runs_waiting", "Runs that wait for people.", nil, nil)
+	descSourceOK          = prometheus.NewDesc("penstock_definition_source_reachable", "1 if the source of definitions can be read.", []string{"source"}, nil)
+	descSourceProblems    = prometheus.NewDesc("penstock_definition_source_problems", "Problems that keep definitions out of force.", []string{"source"}, nil)
+	descSourceDiffers     = prometheus.NewDesc("penstock_definition_source_differs", "1 if the folder on this host differs from the definitions in force.", []string{"source"}, nil)
+	descFrozen            = prometheus.NewDesc("penstock_stream_frozen", "1 for a stream that takes no writes; other streams have no line.", []string{"stream"}, nil)
+	descEngines           = prometheus.NewDesc("penstock_engines", "Live engines, as this one sees them.", nil, nil)
+	descPartitions        = prometheus.NewDesc("penstock_partitions", "Partitions that this engine holds.", nil, nil)
+	descPartitionsStopped = prometheus.NewDesc("penstock_partitions_stopped", "Stopped partitions of this engine.", nil, nil)
+	descReplayMismatches  = prometheus.NewDesc("penstock_partitions_differ", "Partitions of this engine with a decision that differs when it is repeated.", nil, nil)
+	descClockHeld         = prometheus.NewDesc("penstock_clock_held", "1 while timers wait because a clock has stepped.", nil, nil)
+	descWorkers           = prometheus.NewDesc("penstock_workers", "Live workers by kind of task; a kind that nobody serves has no line.", []string{"kind"}, nil)
 )
 
-// Numbers of what an alert can hang on. See deployments/prometheus-rules.yml.
+// Metrics for alerts. See deployments/prometheus-rules.yml.
 var (
-	descDegraded    = prometheus.NewDesc("penstock_degraded", "1 for each part of a ready engine that does not work: partitions, record, timers, store, definitions, environments, connections.", []string{"what"}, nil)
-	descStore       = prometheus.NewDesc("penstock_store_bytes", "Bytes stored in all streams.", nil, nil)
-	descStoreMax    = prometheus.NewDesc("penstock_store_max_bytes", "Bytes that may be stored.", nil, nil)
-	descStream      = prometheus.NewDesc("penstock_stream_bytes", "Bytes stored in a stream; artifacts are in OBJ_PENSTOCK_ARTIFACTS.", []string{"stream"}, nil)
-	descStreamMax   = prometheus.NewDesc("penstock_stream_max_bytes", "Bytes at which a stream refuses writes. Streams that drop their oldest data have no line.", []string{"stream"}, nil)
-	descDisk        = prometheus.NewDesc("penstock_disk_free_bytes", "Free bytes on the embedded server's disk.", nil, nil)
-	descStuck       = prometheus.NewDesc("penstock_environments_stuck", "Environments locked by a run that has ended.", nil, nil)
-	descKind        = prometheus.NewDesc("penstock_kind_workers", "Live workers for each kind of task that workflows in force have; 0 if nobody serves it.", []string{"kind"}, nil)
-	descEnded       = prometheus.NewDesc("penstock_runs_ended_total", "Runs ended by this process.", []string{"outcome"}, nil)
-	descUndelivered = prometheus.NewDesc("penstock_notifications_failed_total", "Notifications that this process could not deliver.", nil, nil)
-	descEnding      = prometheus.NewDesc("penstock_credentials_ending", "Credentials that end soon.", []string{"kind"}, nil)
-	descLateReviews = prometheus.NewDesc("penstock_reviews_late", "Runs with broken glass that were not reviewed within reviewWithin.", nil, nil)
-	descOldest      = prometheus.NewDesc("penstock_runs_waiting_oldest_seconds", "Time since the start of the oldest run that waits for people, or 0.", nil, nil)
-	descQueued      = prometheus.NewDesc("penstock_tasks_queued", "Tasks that wait for a worker, in partitions of this engine. Workers of their kind are none, busy or free.", []string{"kind", "workers"}, nil)
-	descQueuedSince = prometheus.NewDesc("penstock_tasks_queued_oldest_seconds", "How long the oldest task that waits for a worker has waited.", []string{"kind", "workers"}, nil)
-	descAsked       = prometheus.NewDesc("penstock_approvals_oldest_seconds", "How long the oldest open approval has waited, in partitions of this engine, or 0.", nil, nil)
-	descBlocked     = prometheus.NewDesc("penstock_runs_held", "Runs with a condition that cannot be evaluated, in partitions of this engine. They wait until somebody changes something.", nil, nil)
-	descFull        = prometheus.NewDesc("penstock_store_full", "1 if the store is full and refuses what is new.", nil, nil)
+	descDegraded            = prometheus.NewDesc("penstock_degraded", "1 for each part of a ready engine that does not work: partitions, record, timers, store, definitions, environments, connections.", []string{"what"}, nil)
+	descStore               = prometheus.NewDesc("penstock_store_bytes", "Bytes stored in all streams.", nil, nil)
+	descStoreMax            = prometheus.NewDesc("penstock_store_max_bytes", "Bytes that may be stored.", nil, nil)
+	descStream              = prometheus.NewDesc("penstock_stream_bytes", "Bytes stored in a stream; artifacts are in OBJ_PENSTOCK_ARTIFACTS.", []string{"stream"}, nil)
+	descStreamMax           = prometheus.NewDesc("penstock_stream_max_bytes", "Bytes at which a stream refuses writes. Streams that drop their oldest data have no line.", []string{"stream"}, nil)
+	descDisk                = prometheus.NewDesc("penstock_disk_free_bytes", "Free bytes on the embedded server's disk.", nil, nil)
+	descStuckEnvironments   = prometheus.NewDesc("penstock_environments_stuck", "Environments locked by a run that has ended.", nil, nil)
+	descKindWorkers         = prometheus.NewDesc("penstock_kind_workers", "Live workers for each kind of task that workflows in force have; 0 if nobody serves it.", []string{"kind"}, nil)
+	descRunsEnded           = prometheus.NewDesc("penstock_runs_ended_total", "Runs ended by this process.", []string{"outcome"}, nil)
+	descUndelivered         = prometheus.NewDesc("penstock_notifications_failed_total", "Notifications that this process could not deliver.", nil, nil)
+	descExpiringCredentials = prometheus.NewDesc("penstock_credentials_ending", "Credentials that end soon.", []string{"kind"}, nil)
+	descLateReviews         = prometheus.NewDesc("penstock_reviews_late", "Runs with broken glass that were not reviewed within reviewWithin.", nil, nil)
+	descOldestWaitingRun    = prometheus.NewDesc("penstock_runs_waiting_oldest_seconds", "Time since the start of the oldest run that waits for people, or 0.", nil, nil)
+	descQueued              = prometheus.NewDesc("penstock_tasks_queued", "Tasks that wait for a worker, in partitions of this engine. Workers of their kind are none, busy or free.", []string{"kind", "workers"}, nil)
+	descOldestQueuedTask    = prometheus.NewDesc("penstock_tasks_queued_oldest_seconds", "How long the oldest task that waits for a worker has waited.", []string{"kind", "workers"}, nil)
+	descOldestApproval      = prometheus.NewDesc("penstock_approvals_oldest_seconds", "How long the oldest open approval has waited, in partitions of this engine, or 0.", nil, nil)
+	descBlocked             = prometheus.NewDesc("penstock_runs_held", "Runs with a condition that cannot be evaluated, in partitions of this engine. They wait until somebody changes something.", nil, nil)
+	descStoreFull           = prometheus.NewDesc("penstock_store_full", "1 if the store is full and refuses what is new.", nil, nil)
 )
 
-// waiting gives the numbers of what runs wait for.
-func waiting(st Stats, gauge func(d *prometheus.Desc, v int, labels ...string)) {
+// collectWaitMetrics reports what runs are waiting for.
+func collectWaitMetrics(st Stats, gauge func(d *prometheus.Desc, v int, labels ...string)) {
 	since := func(t time.Time) int {
 		if t.IsZero() {
 			return 0
 		}
 		return max(0, int(time.Since(t).Seconds()))
 	}
-	gauge(descOldest, since(st.OldestWaiting))
-	gauge(descAsked, since(st.Asked))
+	gauge(descOldestWaitingRun, since(st.OldestWaiting))
+	gauge(descOldestApproval, since(st.Asked))
 	gauge(descBlocked, st.Held)
 	for _, q := range st.Queues {
 		gauge(descQueued, q.Tasks, q.Kind, q.Workers)
-		gauge(descQueuedSince, since(q.Since), q.Kind, q.Workers)
+		gauge(descOldestQueuedTask, since(q.Since), q.Kind, q.Workers)
 	}
 	full := 0
 	if st.Full {
 		full = 1
 	}
-	gauge(descFull, full)
+	gauge(descStoreFull, full)
 }
 
-// alerting gives the numbers of what an alert can hang on.
-func alerting(st Stats, gauge func(d *prometheus.Desc, v int, labels ...string), ch chan<- prometheus.Metric) {
+// collectAlertMetrics reports the metrics that alerts are based on.
+func collectAlertMetrics(st Stats, gauge func(d *prometheus.Desc, v int, labels ...string), ch chan<- prometheus.Metric) {
 	for _, what := range Degradations {
 		bad := 0
 		if st.Degraded[what] != "" {
@@ -129,15 +131,15 @@ func alerting(st Stats, gauge func(d *prometheus.Desc, v int, labels ...string),
 		}
 		gauge(descDegraded, bad, what)
 	}
-	gauge(descStuck, st.Stuck)
+	gauge(descStuckEnvironments, st.Stuck)
 	for kind, n := range st.Needed {
-		gauge(descKind, n, kind)
+		gauge(descKindWorkers, n, kind)
 	}
 	for outcome, n := range st.Ended {
-		ch <- prometheus.MustNewConstMetric(descEnded, prometheus.CounterValue, float64(n), outcome)
+		ch <- prometheus.MustNewConstMetric(descRunsEnded, prometheus.CounterValue, float64(n), outcome)
 	}
 	ch <- prometheus.MustNewConstMetric(descUndelivered, prometheus.CounterValue, float64(st.Undelivered))
-	waiting(st, gauge)
+	collectWaitMetrics(st, gauge)
 	for _, kind := range []string{bus.KindUser, bus.KindWorker, bus.KindPublisher, bus.KindClient} {
 		n := 0
 		for _, c := range st.Ending {
@@ -145,10 +147,10 @@ func alerting(st Stats, gauge func(d *prometheus.Desc, v int, labels ...string),
 				n++
 			}
 		}
-		gauge(descEnding, n, kind)
+		gauge(descExpiringCredentials, n, kind)
 	}
 	gauge(descLateReviews, st.LateReviews)
-	if st.Store.Streams != nil { // they were looked at
+	if st.Store.Streams != nil { // nil until usage has been measured
 		gauge(descStore, int(st.Store.Used))
 	}
 	if st.Store.Limit > 0 {
@@ -165,16 +167,16 @@ func alerting(st Stats, gauge func(d *prometheus.Desc, v int, labels ...string),
 	}
 }
 
-// Describe is of prometheus.Collector.
-func (engineNumbers) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descDegraded, descStore, descStoreMax, descStream, descStreamMax, descDisk, descStuck, descKind, descEnded, descUndelivered, descOldest, descEnding, descLateReviews, descQueued, descQueuedSince, descAsked, descBlocked, descFull,
-		descReady, descRecords, descRuns, descWaiting, descWorkers, descFrozen, descEngines, descHeld, descStopped, descDiffer, descClock, descSourceOK, descSourceBad, descDiffers} {
+// Describe implements prometheus.Collector.
+func (engineCollector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{descDegraded, descStore, descStoreMax, descStream, descStreamMax, descDisk, descStuckEnvironments, descKindWorkers, descRunsEnded, descUndelivered, descOldestWaitingRun, descExpiringCredentials, descLateReviews, descQueued, descOldestQueuedTask, descOldestApproval, descBlocked, descStoreFull,
+		descReady, descRecords, descRuns, descWaiting, descWorkers, descFrozen, descEngines, descPartitions, descPartitionsStopped, descReplayMismatches, descClockHeld, descSourceOK, descSourceProblems, descSourceDiffers} {
 		ch <- d
 	}
 }
 
-// Collect is of prometheus.Collector.
-func (n engineNumbers) Collect(ch chan<- prometheus.Metric) {
+// Collect implements prometheus.Collector.
+func (n engineCollector) Collect(ch chan<- prometheus.Metric) {
 	st := n.stats()
 	gauge := func(d *prometheus.Desc, v int, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(v), labels...)
@@ -193,13 +195,13 @@ func (n engineNumbers) Collect(ch chan<- prometheus.Metric) {
 		if me.Clock != "" {
 			held = 1
 		}
-		gauge(descHeld, me.Partitions)
-		gauge(descStopped, len(me.Stopped))
-		gauge(descDiffer, len(me.Differ))
-		gauge(descClock, held)
+		gauge(descPartitions, me.Partitions)
+		gauge(descPartitionsStopped, len(me.Stopped))
+		gauge(descReplayMismatches, len(me.Differ))
+		gauge(descClockHeld, held)
 	}
 	for _, name := range st.Differ {
-		gauge(descDiffers, 1, name)
+		gauge(descSourceDiffers, 1, name)
 	}
 	for stream := range st.Frozen {
 		gauge(descFrozen, 1, stream)
@@ -210,12 +212,12 @@ func (n engineNumbers) Collect(ch chan<- prometheus.Metric) {
 			reachable = 0
 		}
 		gauge(descSourceOK, reachable, src.Source)
-		gauge(descSourceBad, src.Problems, src.Source)
+		gauge(descSourceProblems, src.Problems, src.Source)
 	}
-	alerting(st, gauge, ch)
+	collectAlertMetrics(st, gauge, ch)
 	workers := map[string]int{}
 	for _, w := range st.Workers {
-		kinds := map[string]bool{} // one that says a kind twice is still one
+		kinds := map[string]bool{} // count a worker once even if it lists a kind twice
 		for _, k := range w.Kinds {
 			kinds[k] = true
 		}

@@ -12,25 +12,26 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Web pages evaluate all flags once, and would learn of a flag that was switched off
-// with the next page. An answer therefore names a stream that tells when to ask
-// again. A browser sends no token there, so its address has a ticket, which is good
+// changesRoute streams a notification whenever flags change. Web pages evaluate all
+// flags once, and would otherwise not see a change until the next page load.
+// Browsers send no token to this route, so its URL contains a ticket that is valid
 // for nothing else.
-const changesRoute = "GET /flags/{environment}/changes"
+const flagChangesRoute = "GET /flags/{environment}/changes"
 
 const (
-	maxWatching = 10_000           // streams at a time; other pages go on without one
-	lookEvery   = time.Second      // at what has changed
-	justNow     = 10 * time.Second // so old may be what a page evaluated before it listens
+	maxFlagStreams   = 10_000           // concurrent streams; further pages work without one
+	flagPollInterval = time.Second      // how often a stream checks for changes
+	maxEvaluationAge = 10 * time.Second // how long before subscribing a page may have evaluated its flags
 )
 
-// Tickets are those by which clients are told of changes.
+// Tickets issues and checks the tickets with which clients subscribe to flag
+// changes.
 type Tickets interface {
 	FlagTicket(client string) string
 	ByFlagTicket(ticket string) (events.Principal, bool)
 }
 
-// eventStream is where a program is told of changes, as the protocol has it.
+// eventStream is an OFREP stream that notifies an application of flag changes.
 type eventStream struct {
 	Type     string         `json:"type" doc:"Server-sent events." example:"sse"`
 	Endpoint streamEndpoint `json:"endpoint" doc:"Where."`
@@ -41,7 +42,7 @@ type streamEndpoint struct {
 	RequestURI string `json:"requestUri" doc:"Path and query, at the server that was asked."`
 }
 
-func (s *server) streamsOf(who caller, environment string) []eventStream {
+func (s *server) flagEventStreams(who caller, environment string) []eventStream {
 	if s.o.Tickets == nil {
 		return nil
 	}
@@ -49,10 +50,10 @@ func (s *server) streamsOf(who caller, environment string) []eventStream {
 	return []eventStream{{"sse", streamEndpoint{at}}}
 }
 
-// flagChanges tells a page when to evaluate its flags again.
-func (s *server) flagChanges(w http.ResponseWriter, r *http.Request) {
+// streamFlagChanges notifies a page when to evaluate its flags again.
+func (s *server) streamFlagChanges(w http.ResponseWriter, r *http.Request) {
 	name, ticket := r.PathValue("environment"), r.URL.Query().Get("ticket")
-	now := func() *flags.Set { // nil where the client may not know
+	currentFlags := func() *flags.Set { // nil if the client may not read them
 		if s.o.Tickets == nil {
 			return nil
 		}
@@ -62,30 +63,30 @@ func (s *server) flagChanges(w http.ResponseWriter, r *http.Request) {
 		}
 		return nil
 	}
-	set := now()
+	set := currentFlags()
 	if set == nil {
 		newProblem(http.StatusUnauthorized, codeUnauthenticated, "this ticket tells of no changes in "+name+"; an answer with all flags has a new one").write(w, r)
 		return
 	}
 	select {
-	case s.watching <- struct{}{}:
-		defer func() { <-s.watching }()
+	case s.flagStreamSlots <- struct{}{}:
+		defer func() { <-s.flagStreamSlots }()
 	default:
-		newProblem(http.StatusServiceUnavailable, codeBusy, fmt.Sprintf("%d pages are told of changes already", maxWatching)).retry(retryFull).write(w, r)
+		newProblem(http.StatusServiceUnavailable, codeBusy, fmt.Sprintf("%d pages are told of changes already", maxFlagStreams)).withRetryAfter(retryAfterFull).write(w, r)
 		return
 	}
 	h := w.Header()
 	h.Set("Content-Type", "text/event-stream")
-	h.Set("X-Accel-Buffering", "no") // or nginx keeps events back
-	out, known := &sse{w, http.NewResponseController(w), nil}, r.Header.Get("Last-Event-ID")
-	if known == "" && time.Since(set.Made) > justNow {
+	h.Set("X-Accel-Buffering", "no") // otherwise nginx buffers events
+	out, known := &sseWriter{w, http.NewResponseController(w), nil}, r.Header.Get("Last-Event-ID")
+	if known == "" && time.Since(set.Made) > maxEvaluationAge {
 		known = set.Tag
 	}
-	look, beat := time.NewTicker(lookEvery), time.NewTicker(s.heartbeat)
-	defer look.Stop()
+	poll, beat := time.NewTicker(flagPollInterval), time.NewTicker(s.heartbeatInterval)
+	defer poll.Stop()
 	defer beat.Stop()
 	for err := out.send(fmt.Sprintf("retry: %d\n\n", reconnectMs)); err == nil; {
-		if set = now(); set == nil {
+		if set = currentFlags(); set == nil {
 			return
 		}
 		if set.Tag != known {
@@ -96,16 +97,16 @@ func (s *server) flagChanges(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-r.Context().Done():
 			return
-		case <-look.C:
+		case <-poll.C:
 		case <-beat.C:
 			err = out.send(": the stream is alive\n\n")
 		}
 	}
 }
 
-// changesOperation describes it.
-func changesOperation(schemas huma.Registry) *huma.Operation {
-	op := describe(schemas, "watch-flags", changesRoute, "Tell when to evaluate feature flags again (OFREP)",
+// flagChangesOperation returns the OpenAPI description of flagChangesRoute.
+func flagChangesOperation(schemas huma.Registry) *huma.Operation {
+	op := newOpenAPIOperation(schemas, "watch-flags", flagChangesRoute, "Tell when to evaluate feature flags again (OFREP)",
 		"Server-sent events of the protocol: refetchEvaluation says that flags of the environment have changed. The address stands in the answer with all flags, with a ticket in place of a token.")
 	delete(op.Responses, "422")
 	op.Security = []map[string][]string{{}}
@@ -117,7 +118,7 @@ func changesOperation(schemas huma.Registry) *huma.Operation {
 	return op
 }
 
-// evaluationBody is for whom flags are evaluated.
+// evaluationBody identifies the user for whom flags are evaluated.
 type evaluationBody struct {
 	Context map[string]any `json:"context" doc:"What the program says of the user. By targetingKey users are told apart."`
 }

@@ -39,13 +39,14 @@ metadata: {name: new-checkout}
 spec: {shares: {production: 50}, targeting: [{when: context.plan == "beta", variant: on}]}
 `
 
-// withFlags are options with the flags of flagFile; a client has the token t-client.
-func withFlags(t testing.TB, more ...string) Options {
+// optionsWithFlags returns options with the flags in flagFile. The client token is
+// t-client.
+func optionsWithFlags(t testing.TB, more ...string) Options {
 	set, problems := parse.Files([]parse.File{{Name: "flags.yaml", Content: []byte(flagFile + strings.Join(more, ""))}})
 	if len(problems) > 0 {
 		t.Fatal(parse.Text(problems))
 	}
-	o := options(&fake{})
+	o := testOptions(&fakeService{})
 	o.Flags = flags.New(flags.Source{Definitions: set.Catalog, Changed: func() uint64 { return 0 },
 		Place: func(string) *env.Environment { return nil }})
 	known := o.Authenticate
@@ -65,9 +66,9 @@ func withFlags(t testing.TB, more ...string) Options {
 
 const evaluateOne, evaluateAll = "POST /flags/production/ofrep/v1/evaluate/flags/", "POST /flags/production/ofrep/v1/evaluate/flags"
 
-func TestFlagsAreEvaluatedAsTheProtocolSays(t *testing.T) {
+func TestOFREP_Evaluate(t *testing.T) {
 	t.Parallel()
-	h := New(withFlags(t))
+	h := New(optionsWithFlags(t))
 	for _, c := range []struct {
 		token, route, body string
 		status             int
@@ -81,14 +82,14 @@ func TestFlagsAreEvaluatedAsTheProtocolSays(t *testing.T) {
 		{"t-client", evaluateOne + "new-checkout", `{"context":{}}`, 400, `{"key":"new-checkout","errorCode":"TARGETING_KEY_MISSING","errorDetails":"50 % of the users get new-checkout, and without a targetingKey nobody knows who asks"}`},
 		{"t-client", evaluateOne + "new-checkout", `{"context":{"targetingKey":7}}`, 400, `{"key":"new-checkout","errorCode":"INVALID_CONTEXT","errorDetails":"targetingKey is a text, not 7"}`},
 		{"t-client", evaluateOne + "banner", `{"context":`, 400, `{"key":"banner","errorCode":"PARSE_ERROR","errorDetails":"the request is not {\"context\": {…}}: unexpected end of JSON input"}`},
-		{"t-client", evaluateOne + "banner", `{"context":{"a":"` + strings.Repeat("x", maxContext) + `"}}`, 400, `{"key":"banner","errorCode":"INVALID_CONTEXT","errorDetails":"the context has more than 65536 bytes"}`},
+		{"t-client", evaluateOne + "banner", `{"context":{"a":"` + strings.Repeat("x", maxContextBytes) + `"}}`, 400, `{"key":"banner","errorCode":"INVALID_CONTEXT","errorDetails":"the context has more than 65536 bytes"}`},
 		{"t-client", evaluateOne + "baner", `{}`, 404, `{"key":"baner","errorCode":"FLAG_NOT_FOUND","errorDetails":"there is no flag baner"}`},
 		{"t-client", "POST /flags/prod/ofrep/v1/evaluate/flags/banner", `{}`, 404, `{"key":"banner","errorCode":"FLAG_NOT_FOUND","errorDetails":"there is no environment \"prod\""}`},
 		{"t-live", "POST /flags/live/ofrep/v1/evaluate/flags/banner", `{}`, 200, `{"key":"banner","value":true,"variant":"on","reason":"STATIC"}`}, // a former name
 		{"t-client", evaluateAll, `{"context":{}}`, 200, `{"flags":[{"key":"banner","value":true,"variant":"on","reason":"STATIC"},` +
 			`{"key":"new-checkout","errorCode":"TARGETING_KEY_MISSING","errorDetails":"50 % of the users get new-checkout, and without a targetingKey nobody knows who asks"}]}`},
 	} {
-		w := call(t, h, c.token, c.route, c.body)
+		w := doRequest(t, h, c.token, c.route, c.body)
 		if got := strings.TrimSpace(w.Body.String()); w.Code != c.status || got != c.want {
 			t.Errorf("%s of %.60s:\n%d %s, want\n%d %s", c.route, c.body, w.Code, got, c.status, c.want)
 		}
@@ -98,86 +99,86 @@ func TestFlagsAreEvaluatedAsTheProtocolSays(t *testing.T) {
 	}
 }
 
-func TestOnlyClientsAskForFlagsAndForNothingElse(t *testing.T) {
+func TestOFREP_RequiresClientToken(t *testing.T) {
 	t.Parallel()
-	h := New(withFlags(t))
+	h := New(optionsWithFlags(t))
 	for _, token := range []string{"t-user", "t-admin", "t-worker", "t-publisher", "t-staging"} {
-		wantProblem(t, call(t, h, token, evaluateAll, `{}`), http.StatusForbidden, "denied")
+		wantProblem(t, doRequest(t, h, token, evaluateAll, `{}`), http.StatusForbidden, "denied")
 	}
-	w := call(t, h, "", evaluateAll, `{}`, "Origin", "https://shop.acme.example", "Sec-Fetch-Site", "cross-site")
+	w := doRequest(t, h, "", evaluateAll, `{}`, "Origin", "https://shop.acme.example", "Sec-Fetch-Site", "cross-site")
 	wantProblem(t, w, http.StatusUnauthorized, "unauthenticated")
-	if w.Header().Get("Access-Control-Allow-Origin") != "*" || !strings.Contains(w.Body.String(), "penstock auth client add") { // else the page does not learn why
+	if w.Header().Get("Access-Control-Allow-Origin") != "*" || !strings.Contains(w.Body.String(), "penstock auth client add") { // otherwise the page cannot read the error
 		t.Errorf("%v %s", w.Header(), w.Body)
 	}
-	if w := call(t, h, "t-client", "POST /ofrep/v1/evaluate/flags", `{}`); w.Code != http.StatusNotFound || !strings.Contains(w.Body.String(), "the base URL") {
+	if w := doRequest(t, h, "t-client", "POST /ofrep/v1/evaluate/flags", `{}`); w.Code != http.StatusNotFound || !strings.Contains(w.Body.String(), "the base URL") {
 		t.Errorf("without an environment: %d %s", w.Code, w.Body)
 	}
-	for route, body := range routes {
+	for route, body := range protectedRoutes {
 		if route != "GET /nowhere" {
-			wantProblem(t, call(t, h, "t-client", route, body), http.StatusForbidden, "denied")
+			wantProblem(t, doRequest(t, h, "t-client", route, body), http.StatusForbidden, "denied")
 		}
 	}
 }
 
-func TestAPageOfAnotherOriginAsksForFlags(t *testing.T) {
+func TestOFREP_AllowsCrossOriginPage(t *testing.T) {
 	t.Parallel()
-	h := New(withFlags(t))
+	h := New(optionsWithFlags(t))
 	page := []string{"Origin", "https://shop.acme.example", "Sec-Fetch-Site", "cross-site"}
-	w := call(t, h, "", "OPTIONS /flags/production/ofrep/v1/evaluate/flags", "", append(page, "Access-Control-Request-Method", "POST")...)
+	w := doRequest(t, h, "", "OPTIONS /flags/production/ofrep/v1/evaluate/flags", "", append(page, "Access-Control-Request-Method", "POST")...)
 	for name, want := range map[string]string{"Access-Control-Allow-Origin": "*", "Access-Control-Allow-Methods": "POST", "Access-Control-Allow-Headers": "Authorization, Content-Type, If-None-Match"} {
 		if got := w.Header().Get(name); w.Code != http.StatusNoContent || got != want {
 			t.Errorf("%d, %s: %q, want %q", w.Code, name, got, want)
 		}
 	}
-	w = call(t, h, "t-client", evaluateAll, `{"context":{"targetingKey":"ana"}}`, page...)
+	w = doRequest(t, h, "t-client", evaluateAll, `{"context":{"targetingKey":"ana"}}`, page...)
 	tag := w.Header().Get("ETag")
 	if w.Code != http.StatusOK || tag == "" || w.Header().Get("Access-Control-Expose-Headers") != "ETag, Retry-After" {
 		t.Fatalf("%d %v", w.Code, w.Header())
 	}
 	for _, same := range []string{tag, "W/" + tag, strings.Trim(tag, `"`)} {
-		if w := call(t, h, "t-client", evaluateAll, `{"context":{"targetingKey":"ana"}}`, "If-None-Match", same); w.Code != http.StatusNotModified || w.Body.Len() > 0 {
+		if w := doRequest(t, h, "t-client", evaluateAll, `{"context":{"targetingKey":"ana"}}`, "If-None-Match", same); w.Code != http.StatusNotModified || w.Body.Len() > 0 {
 			t.Errorf("If-None-Match: %s: %d %s", same, w.Code, w.Body)
 		}
 	}
-	if w := call(t, h, "t-client", evaluateAll, `{"context":{"targetingKey":"ben"}}`, "If-None-Match", tag); w.Code != http.StatusOK {
+	if w := doRequest(t, h, "t-client", evaluateAll, `{"context":{"targetingKey":"ben"}}`, "If-None-Match", tag); w.Code != http.StatusOK {
 		t.Errorf("another user gets %d", w.Code)
 	}
 }
 
-func TestWhoWaitsTooLongForAFlagIsToldSo(t *testing.T) {
+func TestOFREP_Returns429WhenOverloaded(t *testing.T) {
 	t.Parallel()
-	o := withFlags(t)
+	o := optionsWithFlags(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer(o)
-		h := s.handler()
-		for range cap(s.evaluating) {
-			s.evaluating <- struct{}{}
+		h := s.newHandler()
+		for range cap(s.evaluationSlots) {
+			s.evaluationSlots <- struct{}{}
 		}
-		w := call(t, h, "t-client", evaluateOne+"banner", `{}`)
+		w := doRequest(t, h, "t-client", evaluateOne+"banner", `{}`)
 		if wantProblem(t, w, http.StatusTooManyRequests, "busy"); w.Header().Get("Retry-After") != "1" {
 			t.Errorf("%v", w.Header())
 		}
-		<-s.evaluating
-		if w := call(t, h, "t-client", evaluateOne+"banner", `{}`); w.Code != http.StatusOK {
+		<-s.evaluationSlots
+		if w := doRequest(t, h, "t-client", evaluateOne+"banner", `{}`); w.Code != http.StatusOK {
 			t.Errorf("%d %s", w.Code, w.Body)
 		}
 	})
 }
 
-// tickets lets the client web hear of changes.
-type tickets struct{}
+// fakeTickets lets the client web subscribe to flag changes.
+type fakeTickets struct{}
 
-func (tickets) FlagTicket(client string) string { return "t." + client }
+func (fakeTickets) FlagTicket(client string) string { return "t." + client }
 
-func (tickets) ByFlagTicket(ticket string) (events.Principal, bool) {
+func (fakeTickets) ByFlagTicket(ticket string) (events.Principal, bool) {
 	return events.Principal{Kind: "client", Name: "web", Environments: []string{"production"}}, ticket == "t.web"
 }
 
-func TestAPageIsToldWhenToAskAgain(t *testing.T) {
+func TestOFREP_NotifiesPageOfChanges(t *testing.T) {
 	t.Parallel()
-	o, changed, off := withFlags(t), atomic.Uint64{}, env.Environment{Flag: &env.Flag{Off: &env.Off{By: "ana"}}}
+	o, changed, off := optionsWithFlags(t), atomic.Uint64{}, env.Environment{Flag: &env.Flag{Off: &env.Off{By: "ana"}}}
 	set, _ := parse.Files([]parse.File{{Name: "flags.yaml", Content: []byte(flagFile)}})
-	o.Tickets = tickets{}
+	o.Tickets = fakeTickets{}
 	o.Flags = flags.New(flags.Source{Definitions: set.Catalog, Changed: changed.Load, Place: func(string) *env.Environment {
 		if changed.Load() == 0 {
 			return nil
@@ -187,17 +188,17 @@ func TestAPageIsToldWhenToAskAgain(t *testing.T) {
 	srv := httptest.NewServer(New(o))
 	t.Cleanup(srv.Close)
 	var all flagValues
-	w := call(t, New(o), "t-client", evaluateAll, `{"context":{"targetingKey":"ana"}}`)
+	w := doRequest(t, New(o), "t-client", evaluateAll, `{"context":{"targetingKey":"ana"}}`)
 	if err := json.Unmarshal(w.Body.Bytes(), &all); err != nil || len(all.EventStreams) != 1 {
 		t.Fatalf("%v: %s", err, w.Body)
 	}
 	at := all.EventStreams[0].Endpoint.RequestURI
 	for path, want := range map[string]int{"/flags/production/changes?ticket=t.other": 401, "/flags/elsewhere/changes?ticket=t.web": 401, "/flags/production/changes": 401} {
-		if resp := client(deadline(t), t, srv.URL+path, ""); resp.StatusCode != want {
+		if resp := httpGet(contextWithTimeout(t), t, srv.URL+path, ""); resp.StatusCode != want {
 			t.Errorf("%s: %d, want %d", path, resp.StatusCode, want)
 		}
 	}
-	lines := bufio.NewScanner(client(deadline(t), t, srv.URL+at, "").Body)
+	lines := bufio.NewScanner(httpGet(contextWithTimeout(t), t, srv.URL+at, "").Body)
 	next := func() string {
 		for lines.Scan() {
 			if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok {
@@ -207,38 +208,38 @@ func TestAPageIsToldWhenToAskAgain(t *testing.T) {
 		t.Fatalf("the stream has ended: %v", lines.Err())
 		return ""
 	}
-	first := next() // it evaluated just before, and something may have changed meanwhile
+	first := next() // the flags are recent, so they may have changed since the page evaluated them
 	changed.Add(1)
 	if second := next(); !strings.Contains(second, `"type":"refetchEvaluation"`) || second == first {
 		t.Errorf("after a change: %s, before: %s", second, first)
 	}
 }
 
-// BenchmarkOFREP is what docs/performance.md tells of flags: requests over kept
-// connections, for one flag and for all 20. The floor reads the same request and gives
-// the same answer without looking at anything.
+// BenchmarkOFREP produces the flag numbers in docs/performance.md: requests over
+// persistent connections, for one flag and for all 20. The baseline ("floor") reads
+// the same request and returns a fixed response.
 func BenchmarkOFREP(b *testing.B) {
 	var more []string
 	for i := range 18 {
 		more = append(more, fmt.Sprintf("---\n{apiVersion: penstock/v1, kind: Flag, metadata: {name: flag-%d}, spec: {shares: {production: 50}}}\n", i))
 	}
-	h, body := New(withFlags(b, more...)), `{"context":{"targetingKey":"ana","plan":"free"}}`
+	h, body := New(optionsWithFlags(b, more...)), `{"context":{"targetingKey":"ana","plan":"free"}}`
 	for _, c := range []struct{ name, route string }{{"one", evaluateOne + "new-checkout"}, {"all", evaluateAll}} {
-		same := call(b, h, "t-client", c.route, body)
+		same := doRequest(b, h, "t-client", c.route, body)
 		floor := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			maps.Copy(w.Header(), same.Header())
 			w.Write(same.Body.Bytes())
 		})
 		for name, handler := range map[string]http.Handler{"floor": floor, "flags": h} {
-			b.Run(c.name+"/"+name, func(b *testing.B) { requests(b, handler, c.route, body) })
+			b.Run(c.name+"/"+name, func(b *testing.B) { benchmarkRequests(b, handler, c.route, body) })
 		}
 	}
 }
 
-// requests sends the same request again and again, and reads no more of the answers
-// than it has to: the server is measured.
-func requests(b *testing.B, h http.Handler, route, body string) {
+// benchmarkRequests sends the same request repeatedly. It barely parses the
+// responses, so that it measures the server.
+func benchmarkRequests(b *testing.B, h http.Handler, route, body string) {
 	srv := httptest.NewServer(h)
 	defer srv.Close()
 	conn, err := net.Dial("tcp", srv.Listener.Addr().String())
@@ -248,7 +249,7 @@ func requests(b *testing.B, h http.Handler, route, body string) {
 	defer conn.Close()
 	request := fmt.Appendf(nil, "%s HTTP/1.1\r\nHost: penstock\r\nAuthorization: Bearer t-client\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", route, len(body), body)
 	answer := make([]byte, 8<<10)
-	before := cpu(b)
+	before := processCPUTime(b)
 	for b.Loop() {
 		if _, err := conn.Write(request); err != nil {
 			b.Fatal(err)
@@ -257,12 +258,12 @@ func requests(b *testing.B, h http.Handler, route, body string) {
 			b.Fatalf("%v: %s", err, answer[:n])
 		}
 	}
-	b.ReportMetric(float64(b.N)/(cpu(b)-before).Seconds(), "requests/s-of-a-core")
+	b.ReportMetric(float64(b.N)/(processCPUTime(b)-before).Seconds(), "requests/s-of-a-core")
 }
 
-// cpu is the processor time that this process has used, its clients included. Other
-// processes do not change it.
-func cpu(b *testing.B) time.Duration {
+// processCPUTime returns the CPU time that this process has used, including its
+// clients. Other processes do not affect it.
+func processCPUTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		b.Fatal(err)

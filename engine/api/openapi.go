@@ -16,7 +16,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Groups of operations in the description.
+// Tags that group operations in the OpenAPI description.
 const (
 	tagRuns        = "runs"
 	tagEvents      = "events"
@@ -26,12 +26,13 @@ const (
 	tagFlags       = "flags"
 )
 
-// operations registers what the service answers, and describes the whole API.
-func (s *server) operations() {
+// registerOperations registers the routes of the service's operations and builds the
+// OpenAPI description.
+func (s *server) registerOperations() {
 	schemas := huma.NewMapRegistry("#/components/schemas/", huma.DefaultSchemaNamer)
 	schemas.RegisterTypeAlias(reflect.TypeFor[events.Event](), reflect.TypeFor[cloudEvent]())
 	doc := &huma.OpenAPI{OpenAPI: "3.1.0", Servers: []*huma.Server{{URL: "/"}}, Security: []map[string][]string{{"token": {}}},
-		Info: &huma.Info{Title: "Penstock", Version: s.o.Version, Description: about, License: &huma.License{Name: "Apache-2.0", Identifier: "Apache-2.0"}},
+		Info: &huma.Info{Title: "Penstock", Version: s.o.Version, Description: apiDescription, License: &huma.License{Name: "Apache-2.0", Identifier: "Apache-2.0"}},
 		Components: &huma.Components{Schemas: schemas, SecuritySchemes: map[string]*huma.SecurityScheme{"token": {Type: "http", Scheme: "bearer",
 			Description: "The penstock_token of a credential, as penstock auth user add makes it."}}},
 		Tags: []*huma.Tag{
@@ -45,36 +46,36 @@ func (s *server) operations() {
 	for _, of := range service.Operations {
 		for _, route := range of.HTTP {
 			o := newOperation(schemas, of, route)
-			s.mux.HandleFunc(route.Path, s.serve(o))
-			doc.AddOperation(o.describe())
+			s.mux.HandleFunc(route.Path, s.operationHandler(o))
+			doc.AddOperation(o.openAPIOperation())
 		}
 	}
-	for _, op := range rawOperations(schemas) {
+	for _, op := range handwrittenOperations(schemas) {
 		doc.AddOperation(op)
 	}
-	explain(schemas)
+	addSchemaDocs(schemas)
 	document, err := json.Marshal(doc)
 	if err != nil {
-		panic("the description of the API: " + err.Error()) // unreachable: it holds nothing that does not encode
+		panic("the description of the API: " + err.Error()) // unreachable: every value is encodable
 	}
-	s.document = document
+	s.openAPIDocument = document
 }
 
-const about = `Penstock takes a change to production: workflows run, gates let it pass or hold it, people approve.
+const apiDescription = `Penstock takes a change to production: workflows run, gates let it pass or hold it, people approve.
 
 Send the token of a credential as "Authorization: Bearer TOKEN". What a token may do is decided by the roles of its
 principal; tokens of publishers may post events, tokens of workers may do nothing here. Every error is a problem of
 RFC 9457 whose member code is stable. A request that changes something takes an Idempotency-Key: a repeat with the
 same key is the same request, so repeating after a broken connection is safe.`
 
-// describe serves the description.
-func (s *server) describe(w http.ResponseWriter, _ *http.Request) {
+// serveOpenAPI serves the OpenAPI description.
+func (s *server) serveOpenAPI(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/openapi+json")
-	w.Write(s.document) // the client is gone if this fails
+	w.Write(s.openAPIDocument) // fails only if the client disconnected
 }
 
-// meanings of the statuses of errors, for the description.
-var meanings = map[int]string{
+// errorStatusDocs describes each error status in the OpenAPI description.
+var errorStatusDocs = map[int]string{
 	400: "The request makes no sense: not JSON, not a CloudEvent, or no such parameter.",
 	401: "There is no token, or one that is not known here. WWW-Authenticate says so too.",
 	403: "The principal may not do this, or the request comes from a page of another origin.",
@@ -89,30 +90,30 @@ var meanings = map[int]string{
 	507: "The store takes no more; nothing was recorded, and reading goes on. Repeat when there is space.",
 }
 
-// tags are the groups of operations, by the first part of their path.
-var tags = map[string]string{"runs": tagRuns, "reviews": tagRuns, "events": tagEvents, "webhooks": tagEvents, "audit": tagAudit, "flags": tagFlags,
+// tagsByPath maps the first segment of a path to its OpenAPI tag.
+var tagsByPath = map[string]string{"runs": tagRuns, "reviews": tagRuns, "events": tagEvents, "webhooks": tagEvents, "audit": tagAudit, "flags": tagFlags,
 	"definitions": tagDefinitions, "workflows": tagDefinitions, "access": tagDefinitions, "me": tagDefinitions, "environments": tagDefinitions}
 
-// describe makes an operation from "METHOD /path". Further statuses are its errors beside
-// those that every operation has.
-func describe(schemas huma.Registry, id, route, summary, description string, errs ...int) *huma.Operation {
+// newOpenAPIOperation returns the description of a route, given as "METHOD /path".
+// errs are its error statuses in addition to the common ones.
+func newOpenAPIOperation(schemas huma.Registry, id, route, summary, description string, errs ...int) *huma.Operation {
 	method, path, _ := strings.Cut(route, " ")
 	group, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(path, "/v1"), "/"), "/")
-	op := &huma.Operation{OperationID: id, Method: method, Path: path, Summary: summary, Description: description, Tags: []string{cmp.Or(tags[group], tagServer)},
+	op := &huma.Operation{OperationID: id, Method: method, Path: path, Summary: summary, Description: description, Tags: []string{cmp.Or(tagsByPath[group], tagServer)},
 		Responses: map[string]*huma.Response{}}
 	all := slices.Concat([]int{401, 403, 422, 500, 503}, errs)
 	if method == http.MethodPost || method == http.MethodPut {
 		all = append(all, 400, 413, 415)
 	}
 	for _, status := range all {
-		op.Responses[strconv.Itoa(status)] = failure(schemas, status)
+		op.Responses[strconv.Itoa(status)] = errorResponse(schemas, status)
 	}
 	return op
 }
 
-func failure(schemas huma.Registry, status int) *huma.Response {
-	r := &huma.Response{Description: meanings[status], Content: map[string]*huma.MediaType{
-		problemType: {Schema: schemas.Schema(reflect.TypeFor[problem](), true, "Problem")}}}
+func errorResponse(schemas huma.Registry, status int) *huma.Response {
+	r := &huma.Response{Description: errorStatusDocs[status], Content: map[string]*huma.MediaType{
+		problemMediaType: {Schema: schemas.Schema(reflect.TypeFor[problem](), true, "Problem")}}}
 	switch status {
 	case http.StatusServiceUnavailable, http.StatusInsufficientStorage, http.StatusTooManyRequests:
 		r.Headers = map[string]*huma.Param{"Retry-After": {Description: "Seconds after which to try again.", Schema: &huma.Schema{Type: "integer"}}}
@@ -122,16 +123,16 @@ func failure(schemas huma.Registry, status int) *huma.Response {
 	return r
 }
 
-// explain describes the types, and the fields that do not say it themselves. What is answered
-// may get further members; what is asked may have no others.
-func explain(schemas huma.Registry) {
+// addSchemaDocs adds descriptions to the types and fields that have none. Responses
+// may gain fields later; requests may not have unknown fields.
+func addSchemaDocs(schemas huma.Registry) {
 	for name, schema := range schemas.Map() {
 		if !strings.HasSuffix(name, "Body") && name != "SourceFile" {
 			schema.AdditionalProperties = nil
 		}
-		schema.Description = cmp.Or(schema.Description, meaning(name, ""), usual[name])
+		schema.Description = cmp.Or(schema.Description, fieldDoc(name, ""), defaultDocs[name])
 		for field, property := range schema.Properties {
-			property.Description = cmp.Or(property.Description, meaning(name, field))
+			property.Description = cmp.Or(property.Description, fieldDoc(name, field))
 		}
 	}
 }
@@ -155,10 +156,11 @@ type object = map[string]any
 var exampleEvent = object{"specversion": "1.0", "id": "4711", "source": "ci.example.com/shop", "type": "com.example.commit",
 	"subject": "shop", "time": "2026-05-04T09:30:00Z", "data": object{"commit": "9b2f1c"}}
 
-// rawOperations describe what huma does not serve.
-func rawOperations(schemas huma.Registry) []*huma.Operation {
+// handwrittenOperations describes the routes that are not generated from
+// service.Operations.
+func handwrittenOperations(schemas huma.Registry) []*huma.Operation {
 	event := schemas.Schema(reflect.TypeFor[cloudEvent](), true, "CloudEvent")
-	follow := describe(schemas, "follow-events", "GET /v1/events", "Follow events",
+	follow := newOpenAPIOperation(schemas, "follow-events", "GET /v1/events", "Follow events",
 		"Events as they happen, as server-sent events that do not end. The data of a message is one CloudEvent in structured JSON; its id is the cursor to go on from. Each event has a cursor of its own. An idle stream gets a comment every 15 seconds.", 400, 404)
 	query := func(name, description string, s *huma.Schema, example any) *huma.Param {
 		return &huma.Param{Name: name, In: "query", Description: description, Schema: s, Example: example}
@@ -174,11 +176,11 @@ func rawOperations(schemas huma.Registry) []*huma.Operation {
 	follow.Responses["200"] = &huma.Response{Description: "The stream.", Content: map[string]*huma.MediaType{"text/event-stream": {Schema: &huma.Schema{Type: "string"},
 		Example: "retry: 2000\n\nid: 1042\ndata: {\"specversion\":\"1.0\",\"id\":\"…\",\"source\":\"/penstock/runs\",\"type\":\"dev.penstock.run.started.v1\"}\n\n"}}}
 
-	publish := describe(schemas, "publish-events", "POST /v1/events", "Publish events",
+	publish := newOpenAPIOperation(schemas, "publish-events", "POST /v1/events", "Publish events",
 		"Takes one CloudEvent in structured or binary mode, or a batch. 202 says that all are stored. An event with a source and id that were there before is the same event, so a repeat is harmless.", 507)
 	publish.RequestBody = &huma.RequestBody{Required: true, Description: "At most 256 KiB for each event, 1 MiB and 500 events for a batch.", Content: map[string]*huma.MediaType{
 		events.ContentType:         {Schema: event, Example: exampleEvent},
-		batchType:                  {Schema: &huma.Schema{Type: "array", Items: event}, Example: []any{exampleEvent}},
+		batchMediaType:             {Schema: &huma.Schema{Type: "array", Items: event}, Example: []any{exampleEvent}},
 		"application/octet-stream": {Schema: &huma.Schema{Description: "Binary mode: the data of any media type, with the attributes in ce- headers."}, Example: `{"commit":"9b2f1c"}`},
 	}}
 	publish.Responses["202"] = &huma.Response{Description: "Stored.", Content: map[string]*huma.MediaType{
@@ -187,9 +189,9 @@ func rawOperations(schemas huma.Registry) []*huma.Operation {
 	return slices.Concat([]*huma.Operation{follow, publish, pushOperation(schemas), webhookOperation(schemas), backupOperation(schemas)}, flagOperations(schemas), probeOperations(schemas))
 }
 
-// pushOperation describes the webhook of Git servers.
+// pushOperation describes the push webhook of Git servers.
 func pushOperation(schemas huma.Registry) *huma.Operation {
-	push := describe(schemas, "git-pushed", gitRoute, "Fetch definitions at once (webhook)",
+	push := newOpenAPIOperation(schemas, "git-pushed", gitRoute, "Fetch definitions at once (webhook)",
 		"The webhook of a Git server: makes repositories of definitions be looked at at once. It takes no token but the signature of GitHub, Gitea, Forgejo or Bitbucket (HMAC-SHA256 of the body), or the token of GitLab, with the secret of --webhook-secret. What the body says does not matter.", 404)
 	push.Tags = []string{tagDefinitions}
 	push.Security = []map[string][]string{{}}
@@ -204,13 +206,13 @@ func pushOperation(schemas huma.Registry) *huma.Operation {
 	for _, status := range []string{"403", "415", "422", "503"} {
 		delete(push.Responses, status)
 	}
-	push.Responses["403"] = failure(schemas, 403) // a page of another origin
+	push.Responses["403"] = errorResponse(schemas, 403) // cross-origin request
 	return push
 }
 
-// backupOperation describes the copy of the installation.
+// backupOperation describes the backup route.
 func backupOperation(schemas huma.Registry) *huma.Operation {
-	op := describe(schemas, "get-backup", backupRoute, "Back up the installation",
+	op := newOpenAPIOperation(schemas, "get-backup", backupRoute, "Back up the installation",
 		"A tar file with a copy of all streams and buckets, made while everything goes on. Its last entry, manifest.json, says what it holds; a file without one is not whole. For administrators. penstock admin restore reads it.", 404)
 	op.Responses["200"] = &huma.Response{Description: "The copy.", Content: map[string]*huma.MediaType{
 		backupType: {Schema: &huma.Schema{Type: "string", Format: "binary"}, Example: "manifest.json …"}}}
@@ -223,7 +225,7 @@ func probeOperations(schemas huma.Registry) []*huma.Operation {
 			Security: []map[string][]string{{}}, Responses: map[string]*huma.Response{"200": {Description: "It is.",
 				Content: map[string]*huma.MediaType{mediaType: {Schema: &huma.Schema{Type: "string"}, Example: example}}}}}
 		for _, status := range errs {
-			op.Responses[strconv.Itoa(status)] = failure(schemas, status)
+			op.Responses[strconv.Itoa(status)] = errorResponse(schemas, status)
 		}
 		return op
 	}
@@ -231,7 +233,7 @@ func probeOperations(schemas huma.Registry) []*huma.Operation {
 	ready := plain("ready", "/readyz", "text/plain", "Readiness probe", "Says whether the engine does its work.", "ready\n")
 	ready.Parameters = []*huma.Param{{Name: "verbose", In: "query", Description: "Also say why not, and some numbers; for programs on the same host and for those with a token.",
 		Schema: &huma.Schema{Type: "string"}, AllowEmptyValue: true, Example: "1"}}
-	ready.Responses["503"] = &huma.Response{Description: "It is not.", Headers: failure(schemas, 503).Headers, Content: maps.Clone(ready.Responses["200"].Content)}
+	ready.Responses["503"] = &huma.Response{Description: "It is not.", Headers: errorResponse(schemas, 503).Headers, Content: maps.Clone(ready.Responses["200"].Content)}
 	document := plain("describe", "/openapi.json", "application/openapi+json", "OpenAPI description", "The OpenAPI 3.1 description of this API.", nil)
 	document.Responses["200"].Content["application/openapi+json"] = &huma.MediaType{Schema: &huma.Schema{Type: "object"}, Example: map[string]any{"openapi": "3.1.0"}}
 	metrics := plain("metrics", "/metrics", "text/plain", "Metrics for Prometheus", "Numbers for Prometheus. Programs on the same host, over the loopback interface and without a proxy, need no token.",

@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-// described is the document that is served, as plain JSON.
-func described(t *testing.T) map[string]any {
+// fetchOpenAPI returns the served OpenAPI document as plain JSON.
+func fetchOpenAPI(t *testing.T) map[string]any {
 	t.Helper()
-	w := call(t, New(options(&fake{})), "", "GET /openapi.json", "")
+	w := doRequest(t, New(testOptions(&fakeService{})), "", "GET /openapi.json", "")
 	if got := w.Header().Get("Content-Type"); w.Code != 200 || got != "application/openapi+json" {
 		t.Fatalf("%d %s", w.Code, got)
 	}
@@ -23,38 +23,38 @@ func described(t *testing.T) map[string]any {
 	return doc
 }
 
-func describedPaths(t *testing.T) map[string]map[string]any {
+func fetchOpenAPIPaths(t *testing.T) map[string]map[string]any {
 	t.Helper()
 	out := map[string]map[string]any{}
-	for path, item := range described(t)["paths"].(map[string]any) {
+	for path, item := range fetchOpenAPI(t)["paths"].(map[string]any) {
 		out[path] = item.(map[string]any)
 	}
 	return out
 }
 
-// walk calls visit for every object below v, with its place.
-func walk(v any, place string, visit func(place string, o map[string]any)) {
+// walkJSON calls visit for every object in v, with its path.
+func walkJSON(v any, place string, visit func(place string, o map[string]any)) {
 	switch v := v.(type) {
 	case map[string]any:
 		visit(place, v)
 		for _, k := range slices.Sorted(maps.Keys(v)) {
-			walk(v[k], place+"/"+k, visit)
+			walkJSON(v[k], place+"/"+k, visit)
 		}
 	case []any:
 		for i, e := range v {
-			walk(e, fmt.Sprintf("%s/%d", place, i), visit)
+			walkJSON(e, fmt.Sprintf("%s/%d", place, i), visit)
 		}
 	}
 }
 
-func TestTheDescriptionIsOpenAPI31AndHoldsTogether(t *testing.T) {
-	doc := described(t)
+func TestOpenAPI_VersionAndReferences(t *testing.T) {
+	doc := fetchOpenAPI(t)
 	if v, _ := doc["openapi"].(string); !strings.HasPrefix(v, "3.1.") {
 		t.Errorf("openapi %q", v)
 	}
 	schemas := doc["components"].(map[string]any)["schemas"].(map[string]any)
 	used := map[string]bool{}
-	walk(doc, "#", func(place string, o map[string]any) {
+	walkJSON(doc, "#", func(place string, o map[string]any) {
 		ref, ok := o["$ref"].(string)
 		if !ok {
 			return
@@ -72,9 +72,9 @@ func TestTheDescriptionIsOpenAPI31AndHoldsTogether(t *testing.T) {
 	}
 }
 
-func TestTheDescriptionHasEveryRoute(t *testing.T) {
-	paths := describedPaths(t)
-	for route := range routes {
+func TestOpenAPI_HasEveryRoute(t *testing.T) {
+	paths := fetchOpenAPIPaths(t)
+	for route := range protectedRoutes {
 		method, path, _ := strings.Cut(strings.Replace(route, "/r1", "/{run}", 1), " ")
 		path, _, _ = strings.Cut(path, "?")
 		if path != "/nowhere" && paths[path][strings.ToLower(method)] == nil {
@@ -88,9 +88,9 @@ func TestTheDescriptionHasEveryRoute(t *testing.T) {
 	}
 }
 
-func TestEveryOperationIsDescribedInFull(t *testing.T) {
+func TestOpenAPI_OperationsAreComplete(t *testing.T) {
 	seen := map[string]bool{}
-	for path, item := range describedPaths(t) {
+	for path, item := range fetchOpenAPIPaths(t) {
 		for method, v := range item {
 			op, place := v.(map[string]any), method+" "+path
 			id, _ := op["operationId"].(string)
@@ -115,18 +115,18 @@ func TestEveryOperationIsDescribedInFull(t *testing.T) {
 			if strings.Contains(path, "{run}") != hasRun {
 				t.Errorf("%s: the run of the path is not a parameter", place)
 			}
-			bodies(t, place, op)
+			checkOperationBodies(t, place, op)
 		}
 	}
 }
 
-// bodies checks that every body of an operation has a schema, and those of
-// success an example.
-func bodies(t *testing.T, place string, op map[string]any) {
+// checkOperationBodies checks that every body of an operation has a schema, and that
+// requests and successful responses have an example.
+func checkOperationBodies(t *testing.T, place string, op map[string]any) {
 	t.Helper()
 	good := false
 	if req, ok := op["requestBody"].(map[string]any); ok {
-		content(t, place+" request", req, true)
+		checkMediaTypes(t, place+" request", req, true)
 	}
 	for status, v := range op["responses"].(map[string]any) {
 		resp := v.(map[string]any)
@@ -135,14 +135,14 @@ func bodies(t *testing.T, place string, op map[string]any) {
 		}
 		ok := strings.HasPrefix(status, "2")
 		good = good || ok
-		content(t, place+" "+status, resp, ok)
+		checkMediaTypes(t, place+" "+status, resp, ok)
 	}
 	if !good {
 		t.Errorf("%s has no response of success", place)
 	}
 }
 
-func content(t *testing.T, place string, holder map[string]any, wantExample bool) {
+func checkMediaTypes(t *testing.T, place string, holder map[string]any, wantExample bool) {
 	t.Helper()
 	media, _ := holder["content"].(map[string]any)
 	if len(media) == 0 {
@@ -156,8 +156,8 @@ func content(t *testing.T, place string, holder map[string]any, wantExample bool
 	}
 }
 
-func TestEveryFieldIsDescribed(t *testing.T) {
-	schemas := described(t)["components"].(map[string]any)["schemas"].(map[string]any)
+func TestOpenAPI_EveryFieldHasDescription(t *testing.T) {
+	schemas := fetchOpenAPI(t)["components"].(map[string]any)["schemas"].(map[string]any)
 	for name, v := range schemas {
 		s := v.(map[string]any)
 		if s["description"] == nil {
@@ -172,11 +172,11 @@ func TestEveryFieldIsDescribed(t *testing.T) {
 	}
 }
 
-func TestExamplesHaveOnlyFieldsThatThereAre(t *testing.T) {
-	doc := described(t)
+func TestOpenAPI_ExamplesMatchSchemas(t *testing.T) {
+	doc := fetchOpenAPI(t)
 	schemas := doc["components"].(map[string]any)["schemas"].(map[string]any)
 	checked := 0
-	walk(doc["paths"], "#/paths", func(place string, o map[string]any) {
+	walkJSON(doc["paths"], "#/paths", func(place string, o map[string]any) {
 		schema, _ := o["schema"].(map[string]any)
 		ref, _ := schema["$ref"].(string)
 		value, _ := o["example"].(map[string]any)
@@ -203,17 +203,17 @@ func TestExamplesHaveOnlyFieldsThatThereAre(t *testing.T) {
 	}
 }
 
-func TestPublicRoutesSayThatTheyTakeNoToken(t *testing.T) {
-	doc := described(t)
+func TestOpenAPI_MarksPublicRoutes(t *testing.T) {
+	doc := fetchOpenAPI(t)
 	if doc["security"] == nil {
 		t.Fatal("the API does not say that it takes a token")
 	}
-	for path, item := range describedPaths(t) {
+	for path, item := range fetchOpenAPIPaths(t) {
 		for method, v := range item {
 			route := strings.ToUpper(method) + " " + path
 			security, own := v.(map[string]any)["security"].([]any)
 			free := own && slices.ContainsFunc(security, func(s any) bool { return len(s.(map[string]any)) == 0 })
-			if want := slices.Contains(public, route) || route == "GET /metrics"; free != want {
+			if want := slices.Contains(publicRoutes, route) || route == "GET /metrics"; free != want {
 				t.Errorf("%s: without a token %t, want %t", route, free, want)
 			}
 		}

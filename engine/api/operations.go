@@ -25,85 +25,86 @@ import (
 	"github.com/penstock-cd/penstock/events/sheet"
 )
 
-// operation is a request that the service answers, as it is made over HTTP. Its parameters
-// and its body are members of the one JSON object that the service reads.
+// operation is the HTTP form of a service operation. Its parameters and body are
+// merged into the single JSON object that the service reads.
 type operation struct {
 	service.Operation
 	service.Route
-	params  []*huma.Param // of the path and the query
-	body    *huma.Schema  // nil where there is none
-	keyed   bool          // it takes the header Idempotency-Key, which is its id
-	schemas huma.Registry
+	params            []*huma.Param // path and query parameters
+	body              *huma.Schema  // nil if there is no body
+	hasIdempotencyKey bool          // the Idempotency-Key header supplies the request ID
+	schemas           huma.Registry
 }
 
-const keyHeader = "Idempotency-Key"
+const idempotencyHeader = "Idempotency-Key"
 
-// maxKey is how many characters a key may have.
-var maxKey = 100
+// maxIdempotencyKeyLen is the maximum number of characters in an idempotency key.
+var maxIdempotencyKeyLen = 100
 
-var keySchema = func() *huma.Schema {
-	s := &huma.Schema{Type: huma.TypeString, MaxLength: &maxKey}
+var idempotencyKeySchema = func() *huma.Schema {
+	s := &huma.Schema{Type: huma.TypeString, MaxLength: &maxIdempotencyKeyLen}
 	s.PrecomputeMessages()
 	return s
 }()
 
-// Bytes of a body.
+// Size limits for request bodies.
 const (
-	maxBody        = 1 << 20
-	maxDefinitions = 8 << 20
+	maxBodyBytes        = 1 << 20
+	maxDefinitionsBytes = 8 << 20
 )
 
-// reportWait is how long one part of a report may take.
-const reportWait = 10 * time.Second
+// reportPageTimeout is how long one page of an audit report may take.
+const reportPageTimeout = 10 * time.Second
 
-// outcome says that a command was carried out.
+// outcome is the response to a successful command.
 type outcome struct {
 	Status string `json:"status" enum:"applied,already" doc:"Whether it was recorded now, or had been before." example:"applied"`
 	Record int64  `json:"record" doc:"Number of the run's record that holds it." example:"14"`
 }
 
-// answer asks the service as the caller of ctx. The error is a problem.
-func (s *server) answer(ctx context.Context, verb string, req any) (events.Answer, error) {
+// callService calls the service on behalf of the caller in ctx. Errors are of type
+// *problem.
+func (s *server) callService(ctx context.Context, verb string, req any) (events.Answer, error) {
 	body, err := json.Marshal(req)
 	if err != nil {
 		return events.Answer{}, newProblem(http.StatusUnprocessableEntity, events.CodeInvalid, err.Error())
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	a := s.o.Service.Handle(ctx, callerOf(ctx).Principal, verb, body)
-	return a, s.refusal(ctx, verb, a)
+	a := s.o.Service.Handle(ctx, callerFromContext(ctx).Principal, verb, body)
+	return a, s.problemFromAnswer(ctx, verb, a)
 }
 
-// ask is answer for a verb whose result is a T.
-func ask[T any](ctx context.Context, s *server, verb string, req any) (T, error) {
+// callAndDecode calls the service and decodes the result as a T.
+func callAndDecode[T any](ctx context.Context, s *server, verb string, req any) (T, error) {
 	var result T
-	a, err := s.answer(ctx, verb, req)
+	a, err := s.callService(ctx, verb, req)
 	if err != nil {
 		return result, err
 	}
 	if err := events.DecodeJSON(a.Result, &result); err != nil {
-		return result, s.refusal(ctx, verb, events.Answer{Status: events.StatusError, Code: events.CodeInternal, Reason: err.Error()})
+		return result, s.problemFromAnswer(ctx, verb, events.Answer{Status: events.StatusError, Code: events.CodeInternal, Reason: err.Error()})
 	}
 	return result, nil
 }
 
-// serve answers an operation.
-func (s *server) serve(o *operation) http.HandlerFunc {
+// operationHandler returns the HTTP handler of an operation.
+func (s *server) operationHandler(o *operation) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if err := s.do(w, r, o); err != nil {
-			fail(w, r, err)
+		if err := s.serveOperation(w, r, o); err != nil {
+			writeError(w, r, err)
 		}
 	}
 }
 
-func (s *server) do(w http.ResponseWriter, r *http.Request, o *operation) error {
-	req, err := o.read(w, r)
+func (s *server) serveOperation(w http.ResponseWriter, r *http.Request, o *operation) error {
+	req, err := o.parseRequest(w, r)
 	if err != nil {
 		return err
 	}
-	a, err := s.answer(r.Context(), o.Verb, req)
-	if o.Waits { // the token may have ended meanwhile
-		if p := s.ended(r.Context()); p != nil {
+	a, err := s.callService(r.Context(), o.Verb, req)
+	if o.Waits { // the token may have expired during the wait
+		if p := s.recheckToken(r.Context()); p != nil {
 			return p
 		}
 	}
@@ -113,15 +114,15 @@ func (s *server) do(w http.ResponseWriter, r *http.Request, o *operation) error 
 	h, status := w.Header(), http.StatusOK
 	h.Set("Content-Type", "application/json")
 	if key, ok := req["id"].(string); ok {
-		h.Set(keyHeader, key)
+		h.Set(idempotencyHeader, key)
 	}
 	result := a.Result
-	if o.command() {
+	if o.isCommand() {
 		if result, err = json.Marshal(outcome{a.Status, a.Record}); err != nil {
 			return err
 		}
 	}
-	if o.starts() {
+	if o.startsRun() {
 		var run events.RunView
 		if err := json.Unmarshal(result, &run); err != nil {
 			return err
@@ -129,26 +130,27 @@ func (s *server) do(w http.ResponseWriter, r *http.Request, o *operation) error 
 		status = http.StatusCreated
 		h.Set("Location", "/v1/runs/"+url.PathEscape(run.ID))
 	}
-	if form := forms[o.Verb]; form != nil {
+	if form := resultRenderers[o.Verb]; form != nil {
 		if result, err = form(h, r.Header.Get("Accept"), result); err != nil {
 			return err
 		}
 	}
 	w.WriteHeader(status)
-	w.Write(result) // the client is gone if this fails
+	w.Write(result) // fails only if the client disconnected
 	if h.Get("Content-Type") == "application/json" {
 		w.Write([]byte("\n")) // for terminals
 	}
 	return nil
 }
 
-// read makes the request for the service. Everything that is wrong is told at once.
-func (o *operation) read(w http.ResponseWriter, r *http.Request) (map[string]any, error) {
-	req, wrong := map[string]any{}, &huma.ValidateResult{}
+// parseRequest builds the service request from an HTTP request. It reports all
+// validation errors together.
+func (o *operation) parseRequest(w http.ResponseWriter, r *http.Request) (map[string]any, error) {
+	req, validation := map[string]any{}, &huma.ValidateResult{}
 	query := r.URL.Query()
 	for name := range query {
 		if !slices.ContainsFunc(o.params, func(p *huma.Param) bool { return p.In == "query" && p.Name == name }) {
-			wrong.Errors = append(wrong.Errors, &huma.ErrorDetail{Location: "query." + name, Message: "unknown query parameter"})
+			validation.Errors = append(validation.Errors, &huma.ErrorDetail{Location: "query." + name, Message: "unknown query parameter"})
 		}
 	}
 	for _, p := range o.params {
@@ -156,34 +158,34 @@ func (o *operation) read(w http.ResponseWriter, r *http.Request) (map[string]any
 		if p.In == "path" {
 			text = r.PathValue(p.Name)
 		}
-		if v := o.valueOf(p, text, wrong); v != nil {
+		if v := o.parseParam(p, text, validation); v != nil {
 			req[p.Name] = v
 		}
 	}
-	if o.keyed {
-		key := r.Header.Get(keyHeader)
-		if o.check(keySchema, "header."+keyHeader, key, wrong); key == "" {
+	if o.hasIdempotencyKey {
+		key := r.Header.Get(idempotencyHeader)
+		if o.validateValue(idempotencyKeySchema, "header."+idempotencyHeader, key, validation); key == "" {
 			key = uuid.NewString()
 		}
 		req["id"] = key
 	}
 	if o.body != nil {
-		if err := o.readBody(w, r, req, wrong); err != nil {
+		if err := o.readBody(w, r, req, validation); err != nil {
 			return nil, err
 		}
 	}
-	if len(wrong.Errors) > 0 {
-		return nil, notValid(http.StatusUnprocessableEntity, wrong.Errors)
+	if len(validation.Errors) > 0 {
+		return nil, validationProblem(http.StatusUnprocessableEntity, validation.Errors)
 	}
-	return req, o.complete(req)
+	return req, o.translateRequest(req)
 }
 
-// valueOf reads a parameter; nil where there is none.
-func (o *operation) valueOf(p *huma.Param, text string, wrong *huma.ValidateResult) (v any) {
-	place := p.In + "." + p.Name
+// parseParam parses and validates a parameter. It returns nil if there is no value.
+func (o *operation) parseParam(p *huma.Param, text string, validation *huma.ValidateResult) (v any) {
+	location := p.In + "." + p.Name
 	if text == "" {
 		if p.Required {
-			wrong.Errors = append(wrong.Errors, &huma.ErrorDetail{Location: place, Message: "required " + p.In + " parameter is missing"})
+			validation.Errors = append(validation.Errors, &huma.ErrorDetail{Location: location, Message: "required " + p.In + " parameter is missing"})
 		}
 		return p.Schema.Default
 	}
@@ -199,30 +201,30 @@ func (o *operation) valueOf(p *huma.Param, text string, wrong *huma.ValidateResu
 		v = text
 	}
 	if err != nil {
-		wrong.Errors = append(wrong.Errors, &huma.ErrorDetail{Location: place, Message: "invalid " + p.Schema.Type})
+		validation.Errors = append(validation.Errors, &huma.ErrorDetail{Location: location, Message: "invalid " + p.Schema.Type})
 		return nil
 	}
-	o.check(p.Schema, place, v, wrong)
+	o.validateValue(p.Schema, location, v, validation)
 	return v
 }
 
-func (o *operation) check(schema *huma.Schema, place string, v any, wrong *huma.ValidateResult) {
-	huma.Validate(o.schemas, schema, huma.NewPathBuffer([]byte(place), len(place)), huma.ModeWriteToServer, v, wrong)
+func (o *operation) validateValue(schema *huma.Schema, location string, v any, validation *huma.ValidateResult) {
+	huma.Validate(o.schemas, schema, huma.NewPathBuffer([]byte(location), len(location)), huma.ModeWriteToServer, v, validation)
 }
 
-// readBody adds the members of the body.
-func (o *operation) readBody(w http.ResponseWriter, r *http.Request, req map[string]any, wrong *huma.ValidateResult) error {
-	most := int64(maxBody)
+// readBody adds the fields of the body to req.
+func (o *operation) readBody(w http.ResponseWriter, r *http.Request, req map[string]any, validation *huma.ValidateResult) error {
+	limit := int64(maxBodyBytes)
 	if o.Verb == events.VerbApply {
-		most = maxDefinitions
+		limit = maxDefinitionsBytes
 	}
-	p, err := readAll(w, r, most)
+	p, err := readLimitedBody(w, r, limit)
 	if err != nil {
 		return err
 	}
 	needed := len(o.body.Required) > 0
 	if len(p) == 0 && needed {
-		return invalid("the request has no body")
+		return badRequestf("the request has no body")
 	}
 	if len(p) == 0 {
 		return nil
@@ -237,27 +239,28 @@ func (o *operation) readBody(w http.ResponseWriter, r *http.Request, req map[str
 		err = events.KeysOnce(p)
 	}
 	if err != nil {
-		return notValid(http.StatusBadRequest, []error{&huma.ErrorDetail{Location: "body", Message: err.Error()}})
+		return validationProblem(http.StatusBadRequest, []error{&huma.ErrorDetail{Location: "body", Message: err.Error()}})
 	}
 	if body == nil && !needed {
 		return nil
 	}
-	o.check(o.body, "body", body, wrong)
+	o.validateValue(o.body, "body", body, validation)
 	if members, ok := body.(map[string]any); ok {
 		maps.Copy(req, members)
 	}
 	return nil
 }
 
-// complete gives a request what over HTTP is said otherwise than on the bus.
-func (o *operation) complete(req map[string]any) (err error) {
+// translateRequest converts the fields whose HTTP form differs from their form on
+// the bus.
+func (o *operation) translateRequest(req map[string]any) (err error) {
 	if wait, ok := req["wait"].(int64); ok {
 		req["waitMs"] = wait * 1000
 		delete(req, "wait")
 	}
 	if o.Decision != "" {
 		req["decision"] = o.Decision
-		for name, v := range req { // which is null, or the zero time, where clients write all members
+		for name, v := range req { // clients that send every field send null or the zero time for notBefore
 			text, _ := v.(string)
 			if at, _ := time.Parse(time.RFC3339, text); strings.EqualFold(name, "notBefore") && !at.IsZero() {
 				req["decision"] = events.Defer
@@ -268,7 +271,7 @@ func (o *operation) complete(req map[string]any) (err error) {
 	var from, to time.Time
 	switch o.Verb {
 	case events.VerbAuditReport:
-		req["waitMs"] = reportWait.Milliseconds()
+		req["waitMs"] = reportPageTimeout.Milliseconds()
 		fallthrough
 	case events.VerbAuditLog, events.VerbAuditDefinitions:
 		from, to, err = events.Period(text("from"), text("to"))
@@ -286,31 +289,32 @@ func (o *operation) complete(req map[string]any) (err error) {
 	return nil
 }
 
-// readAll reads a body of so many bytes at most.
-func readAll(w http.ResponseWriter, r *http.Request, most int64) ([]byte, error) {
-	http.NewResponseController(w).SetReadDeadline(time.Now().Add(readTimeout)) // not every writer can; then the server's timeouts hold
-	p, err := io.ReadAll(http.MaxBytesReader(w, r.Body, most))
+// readLimitedBody reads a request body of at most limit bytes.
+func readLimitedBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, error) {
+	http.NewResponseController(w).SetReadDeadline(time.Now().Add(readTimeout)) // if unsupported, the server's timeouts apply
+	p, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		return nil, tooLong(most)
+		return nil, bodyTooLarge(limit)
 	}
 	if err != nil {
-		return nil, invalid("the body was not read to its end: %v", err)
+		return nil, badRequestf("the body was not read to its end: %v", err)
 	}
 	return p, nil
 }
 
-func tooLong(most int64) error {
-	return newProblem(http.StatusRequestEntityTooLarge, events.CodeInvalid, fmt.Sprintf("the body has more than %d bytes", most)).with("Connection", "close")
+func bodyTooLarge(limit int64) error {
+	return newProblem(http.StatusRequestEntityTooLarge, events.CodeInvalid, fmt.Sprintf("the body has more than %d bytes", limit)).withHeader("Connection", "close")
 }
 
-// forms make of some results what they are over HTTP.
-var forms = map[string]func(h http.Header, accept string, result []byte) ([]byte, error){
-	events.VerbApply: allApplied, events.VerbDrawing: picture, events.VerbMeasures: table,
+// resultRenderers converts the results of some verbs to their HTTP representation.
+var resultRenderers = map[string]func(h http.Header, accept string, result []byte) ([]byte, error){
+	events.VerbApply: renderApplyResult, events.VerbDrawing: renderSVG, events.VerbMeasures: renderMeasuresCSV,
 }
 
-// allApplied makes a problem of definitions of which one was refused, so that nobody takes
-// it for success; it says what came of each.
-func allApplied(_ http.Header, _ string, result []byte) ([]byte, error) {
+// renderApplyResult returns a problem if any definition was rejected, so that
+// clients do not mistake the response for a success. The problem includes the result
+// for each definition.
+func renderApplyResult(_ http.Header, _ string, result []byte) ([]byte, error) {
 	var applied events.Applied
 	if err := json.Unmarshal(result, &applied); err != nil {
 		return nil, err
@@ -328,7 +332,7 @@ const (
 	csvType = "text/csv"
 )
 
-func picture(h http.Header, _ string, result []byte) ([]byte, error) {
+func renderSVG(h http.Header, _ string, result []byte) ([]byte, error) {
 	var d events.Drawing
 	h.Set("Content-Type", svgType)
 	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'self'")
@@ -336,8 +340,8 @@ func picture(h http.Header, _ string, result []byte) ([]byte, error) {
 	return []byte(d.SVG), err
 }
 
-// table gives measures as CSV to who asks for that.
-func table(h http.Header, accept string, result []byte) ([]byte, error) {
+// renderMeasuresCSV returns DORA metrics as CSV if the client accepts it.
+func renderMeasuresCSV(h http.Header, accept string, result []byte) ([]byte, error) {
 	if !strings.Contains(accept, csvType) {
 		return result, nil
 	}

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// page is a problem for a person who has opened the address in a browser.
-var page = template.Must(template.New("").Parse(`<!doctype html>
+// problemPage renders a problem for a user who opened an API URL in a browser.
+var problemPage = template.Must(template.New("").Parse(`<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width">
@@ -19,8 +19,8 @@ var page = template.Must(template.New("").Parse(`<!doctype html>
 <p><a href="/openapi.json">The description of the API</a> · request {{.RequestID}}</p>
 `))
 
-// browser reports whether a person looks at the answer: a browser asks for a page.
-func browser(r *http.Request) bool {
+// isBrowserRequest reports whether a request asks for an HTML page.
+func isBrowserRequest(r *http.Request) bool {
 	return r.Method == http.MethodGet && strings.Contains(r.Header.Get("Accept"), "text/html")
 }
 
@@ -29,5 +29,5 @@ func (p *problem) writePage(w http.ResponseWriter) {
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	h.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
 	w.WriteHeader(p.Status)
-	_ = page.Execute(w, p) // the client is gone if this fails
+	_ = problemPage.Execute(w, p) // fails only if the client disconnected
 }

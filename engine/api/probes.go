@@ -10,37 +10,39 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// live says that the process answers requests, and nothing more: what a
-// restart would not heal does not count.
-func (s *server) live(w http.ResponseWriter, _ *http.Request) { text(w, http.StatusOK, "ok\n") }
+// serveLiveness reports only that the process is responding. It ignores failures
+// that a restart would not fix.
+func (s *server) serveLiveness(w http.ResponseWriter, _ *http.Request) {
+	writeText(w, http.StatusOK, "ok\n")
+}
 
-// ready says whether the engine does its work. Details are for programs on
-// this host and for those with a token.
-func (s *server) ready(w http.ResponseWriter, r *http.Request) {
+// serveReadiness reports whether the engine can accept work. Only local and
+// authenticated callers get details.
+func (s *server) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	st := s.o.Stats()
-	status, word := http.StatusOK, "ready\n"
+	status, body := http.StatusOK, "ready\n"
 	if st.Ready != nil {
-		status, word = http.StatusServiceUnavailable, "not ready\n"
-		w.Header().Set("Retry-After", strconv.Itoa(retryBusy))
+		status, body = http.StatusServiceUnavailable, "not ready\n"
+		w.Header().Set("Retry-After", strconv.Itoa(retryAfterBusy))
 	}
-	if r.URL.Query().Has("verbose") && (local(r) || callerOf(r.Context()).token != "") {
+	if r.URL.Query().Has("verbose") && (isLocalRequest(r) || callerFromContext(r.Context()).token != "") {
 		reason := "ok"
 		if st.Ready != nil {
 			reason = st.Ready.Error()
 		}
-		word += fmt.Sprintf("engine: %s\nversion: %s\nruns: %d\nwaiting: %d\nworkers: %d\n", reason, s.o.Version, st.Runs, st.Waiting, len(st.Workers))
+		body += fmt.Sprintf("engine: %s\nversion: %s\nruns: %d\nwaiting: %d\nworkers: %d\n", reason, s.o.Version, st.Runs, st.Waiting, len(st.Workers))
 		for _, what := range Degradations {
 			if why := st.Degraded[what]; why != "" {
-				word += fmt.Sprintf("degraded: %s: %s\n", what, why)
+				body += fmt.Sprintf("degraded: %s: %s\n", what, why)
 			}
 		}
-		word += engineLines(st.Engines)
+		body += formatEngines(st.Engines)
 	}
-	text(w, status, word)
+	writeText(w, status, body)
 }
 
-// engineLines tell of the engines that are alive, this one first.
-func engineLines(engines []events.EngineInfo) string {
+// formatEngines describes the live engines, this one first.
+func formatEngines(engines []events.EngineInfo) string {
 	var b strings.Builder
 	for _, e := range engines {
 		fmt.Fprintf(&b, "engine %s: version %s, %d partitions\n", e.Instance, e.Version, e.Partitions)
@@ -57,8 +59,8 @@ func engineLines(engines []events.EngineInfo) string {
 	return b.String()
 }
 
-func text(w http.ResponseWriter, status int, s string) {
+func writeText(w http.ResponseWriter, status int, s string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.WriteHeader(status)
-	io.WriteString(w, s) // the client is gone if this fails
+	io.WriteString(w, s) // fails only if the client disconnected
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// problem is an error as RFC 9457 has it. Code is one of events.Code…, or one
-// of the codes below, and stable: programs decide by it, people read Detail.
+// problem is an RFC 9457 error response. Programs should use Code, which is stable;
+// Detail is for humans.
 type problem struct {
 	Type      string              `json:"type" doc:"Always about:blank: status and code say which problem it is." example:"about:blank"`
 	Title     string              `json:"title" doc:"The status in words." example:"Conflict"`
@@ -29,19 +29,19 @@ type problem struct {
 	Secrets   []string            `json:"secrets,omitempty" doc:"Secret inputs that the request lacks: repeat it with them." example:"[\"password\"]"`
 	Applied   *events.Applied     `json:"applied,omitempty" doc:"Of POST /v1/definitions: what came of each document. Documents without a problem are in force."`
 
-	header http.Header // further headers of the response
+	header http.Header // additional response headers
 }
 
-// Codes of problems that only HTTP has.
+// Error codes that exist only over HTTP.
 const (
-	codeBusy            = "busy"            // repeat after Retry-After
-	codeUnauthenticated = "unauthenticated" // no token, or one that is not known
+	codeBusy            = "busy"            // retry after Retry-After
+	codeUnauthenticated = "unauthenticated" // the token is missing or unknown
 )
 
 func (p *problem) Error() string { return p.Detail }
 
-// with adds a header to the response.
-func (p *problem) with(name, value string) *problem {
+// withHeader adds a header to the response.
+func (p *problem) withHeader(name, value string) *problem {
 	if p.header == nil {
 		p.header = http.Header{}
 	}
@@ -49,33 +49,35 @@ func (p *problem) with(name, value string) *problem {
 	return p
 }
 
-// retry says after how many seconds the request may be sent again.
-func (p *problem) retry(seconds int) *problem { return p.with("Retry-After", strconv.Itoa(seconds)) }
+// withRetryAfter sets the Retry-After header.
+func (p *problem) withRetryAfter(seconds int) *problem {
+	return p.withHeader("Retry-After", strconv.Itoa(seconds))
+}
 
-const problemType = "application/problem+json"
+const problemMediaType = "application/problem+json"
 
 func newProblem(status int, code, detail string) *problem {
 	return &problem{Type: "about:blank", Title: http.StatusText(status), Status: status, Code: code, Detail: detail}
 }
 
-// write answers a request with p.
+// write sends p as the response to r.
 func (p *problem) write(w http.ResponseWriter, r *http.Request) {
 	p.RequestID = requestID(r.Context())
 	maps.Copy(w.Header(), p.header)
-	if browser(r) {
+	if isBrowserRequest(r) {
 		p.writePage(w)
 		return
 	}
-	w.Header().Set("Content-Type", problemType)
+	w.Header().Set("Content-Type", problemMediaType)
 	w.WriteHeader(p.Status)
-	json.NewEncoder(w).Encode(p) // the client is gone if this fails
+	json.NewEncoder(w).Encode(p) // fails only if the client disconnected
 }
 
-// problems are all codes, with their status and meaning. A table of
-// docs/http.md is made of them.
-var problems = map[string]struct {
-	status int
-	means  string
+// errorCodes maps each error code to its HTTP status and description. A table in
+// docs/http.md is generated from it.
+var errorCodes = map[string]struct {
+	status      int
+	description string
 }{
 	events.CodeInvalid:  {http.StatusUnprocessableEntity, "the request is not valid; `errors` has every place. Malformed requests get 400, 405, 413 or 415"},
 	codeUnauthenticated: {http.StatusUnauthorized, "the token is missing, unknown, revoked or has ended; `detail` says what to do"},
@@ -88,9 +90,9 @@ var problems = map[string]struct {
 	events.CodeFull:     {http.StatusInsufficientStorage, "the store is full; reading works"},
 }
 
-// StatusOf is the HTTP status of an answer that refuses or fails.
+// StatusOf returns the HTTP status for a rejected or failed request.
 func StatusOf(a events.Answer) int {
-	switch known, ok := problems[cmp.Or(a.Code, events.CodeConflict)]; {
+	switch known, ok := errorCodes[cmp.Or(a.Code, events.CodeConflict)]; {
 	case a.Status == events.StatusBusy:
 		return http.StatusServiceUnavailable
 	case ok:
@@ -99,27 +101,28 @@ func StatusOf(a events.Answer) int {
 	return http.StatusInternalServerError
 }
 
-// Seconds after which a client may try again.
+// Values of the Retry-After header, in seconds.
 const (
-	retryBusy = 1
-	retryFull = 30 // somebody has to make room
+	retryAfterBusy = 1
+	retryAfterFull = 30 // an operator has to free space
 )
 
-// refusal is the problem that an answer tells of; nil when it tells of none.
-func (s *server) refusal(ctx context.Context, verb string, a events.Answer) error {
+// problemFromAnswer converts a service response to a problem, or returns nil if it
+// is a success.
+func (s *server) problemFromAnswer(ctx context.Context, verb string, a events.Answer) error {
 	var p *problem
 	switch a.Status {
 	case events.StatusApplied, events.StatusAlready:
 		return nil
 	case events.StatusBusy:
 		p = newProblem(http.StatusServiceUnavailable, codeBusy, cmp.Or(a.Reason, "the engine is busy; repeat the request with the same Idempotency-Key"))
-		return p.retry(max(retryBusy, int((a.RetryAfter+999)/1000)))
+		return p.withRetryAfter(max(retryAfterBusy, int((a.RetryAfter+999)/1000)))
 	case events.StatusStale:
 		p = newProblem(http.StatusConflict, events.CodeConflict, cmp.Or(a.Reason, "the request is about something that is no longer current"))
 	case events.StatusRefused:
-		p = refused(cmp.Or(a.Code, events.CodeConflict), a.Reason)
+		p = problemForCode(cmp.Or(a.Code, events.CodeConflict), a.Reason)
 	default:
-		p = refused(a.Code, a.Reason)
+		p = problemForCode(a.Code, a.Reason)
 	}
 	if p.Status == http.StatusInternalServerError {
 		s.o.Log.Error("could not answer a request", "verb", verb, "reason", a.Reason, "request", requestID(ctx))
@@ -133,24 +136,24 @@ func (s *server) refusal(ctx context.Context, verb string, a events.Answer) erro
 	return p
 }
 
-func refused(code, reason string) *problem {
-	if _, known := problems[code]; !known {
+func problemForCode(code, reason string) *problem {
+	if _, known := errorCodes[code]; !known {
 		code = events.CodeInternal
 	}
-	status := problems[code].status
+	status := errorCodes[code].status
 	p := newProblem(status, code, cmp.Or(reason, http.StatusText(status)))
 	if status == http.StatusInsufficientStorage {
-		p.retry(retryFull)
+		p.withRetryAfter(retryAfterFull)
 	}
 	return p
 }
 
-// notValid is the problem of a request with something wrong in it. The values are left out,
-// because they may be large or secret.
-func notValid(status int, wrong []error) *problem {
+// validationProblem returns the problem for an invalid request. It omits the values,
+// which may be large or secret.
+func validationProblem(status int, errs []error) *problem {
 	p := newProblem(status, events.CodeInvalid, "")
 	var all []string
-	for _, err := range wrong {
+	for _, err := range errs {
 		if e, ok := errors.AsType[*huma.ErrorDetail](err); ok {
 			p.Errors = append(p.Errors, &huma.ErrorDetail{Message: e.Message, Location: e.Location})
 			all = append(all, e.Location+": "+e.Message)

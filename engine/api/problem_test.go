@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestAnswersBecomeStatuses(t *testing.T) {
+func TestServiceErrors_MapToHTTPStatuses(t *testing.T) {
 	t.Parallel()
 	code, _ := reflect.TypeFor[problem]().FieldByName("Code")
 	described := strings.Split(code.Tag.Get("enum"), ",")
@@ -40,13 +40,13 @@ func TestAnswersBecomeStatuses(t *testing.T) {
 			if !slices.Contains(described, c.code) {
 				t.Errorf("clients are not told of the code %s", c.code)
 			}
-			o, log := optionsWithLog(always(c.answer))
+			o, log := optionsWithLog(fixedAnswerService(c.answer))
 			for _, route := range []string{"GET /v1/runs", "GET /v1/runs/r1", "POST /v1/runs/r1/approve", "POST /v1/runs/r1/cancel", "GET /v1/events?after=0", "GET /v1/definitions"} {
 				body := ""
 				if strings.HasSuffix(route, "approve") {
 					body = `{"content":"sha256:1"}`
 				}
-				w := call(t, New(o), "t-user", route, body)
+				w := doRequest(t, New(o), "t-user", route, body)
 				p := wantProblem(t, w, c.status, c.code)
 				if got := w.Header().Get("Retry-After"); got != c.retry {
 					t.Errorf("%s: Retry-After %q, want %q", route, got, c.retry)
@@ -65,7 +65,7 @@ func TestAnswersBecomeStatuses(t *testing.T) {
 	}
 }
 
-func TestRequestsReachTheServiceAsTheyWereMeant(t *testing.T) {
+func TestRoutes_BuildServiceRequests(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		route, body, verb, want string
@@ -101,14 +101,14 @@ func TestRequestsReachTheServiceAsTheyWereMeant(t *testing.T) {
 		{"GET /v1/environments", "", events.VerbEnvironments, `{}`, 200},
 		{"GET /v1/server", "", events.VerbServer, `{}`, 200},
 	} {
-		f := &fake{}
-		w := call(t, New(options(f)), "t-user", c.route, c.body, "Idempotency-Key", "k1")
+		f := &fakeService{}
+		w := doRequest(t, New(testOptions(f)), "t-user", c.route, c.body, "Idempotency-Key", "k1")
 		if w.Code != c.status {
 			t.Errorf("%s: status %d, want %d: %s", c.route, w.Code, c.status, w.Body)
 			continue
 		}
-		got := f.last(t)
-		if got.verb != c.verb || members(t, got.body) != members(t, c.want) {
+		got := f.lastCall(t)
+		if got.verb != c.verb || canonicalJSON(t, got.body) != canonicalJSON(t, c.want) {
 			t.Errorf("%s: asked %s %s\nwant %s %s", c.route, got.verb, got.body, c.verb, c.want)
 		}
 		if got.who.Kind != "user" || got.who.Name != "marta" || got.who.Via != "http" {
@@ -120,8 +120,9 @@ func TestRequestsReachTheServiceAsTheyWereMeant(t *testing.T) {
 	}
 }
 
-// members gives a JSON object in the order of its keys, with every digit.
-func members(t *testing.T, object string) string {
+// canonicalJSON returns a JSON object with sorted keys, without losing numeric
+// precision.
+func canonicalJSON(t *testing.T, object string) string {
 	t.Helper()
 	var all map[string]json.RawMessage
 	if err := json.Unmarshal([]byte(object), &all); err != nil {
@@ -129,7 +130,7 @@ func members(t *testing.T, object string) string {
 	}
 	for name, v := range all {
 		if len(v) > 0 && v[0] == '{' {
-			all[name] = json.RawMessage(members(t, string(v)))
+			all[name] = json.RawMessage(canonicalJSON(t, string(v)))
 		}
 	}
 	p, err := json.Marshal(all)
@@ -139,14 +140,14 @@ func members(t *testing.T, object string) string {
 	return string(p)
 }
 
-func TestAKeyIsMadeWhenThereIsNone(t *testing.T) {
-	f := &fake{}
-	h := New(options(f))
+func TestIdempotencyKey_GeneratedIfMissing(t *testing.T) {
+	f := &fakeService{}
+	h := New(testOptions(f))
 	keys := map[string]bool{}
 	for range 2 {
-		w := call(t, h, "t-user", "POST /v1/runs/r1/cancel", "")
+		w := doRequest(t, h, "t-user", "POST /v1/runs/r1/cancel", "")
 		var req events.CancelRun
-		if err := json.Unmarshal([]byte(f.last(t).body), &req); err != nil || req.ID == "" || req.ID != w.Header().Get("Idempotency-Key") {
+		if err := json.Unmarshal([]byte(f.lastCall(t).body), &req); err != nil || req.ID == "" || req.ID != w.Header().Get("Idempotency-Key") {
 			t.Errorf("id %q, header %q, %v", req.ID, w.Header().Get("Idempotency-Key"), err)
 		}
 		keys[req.ID] = true
@@ -156,24 +157,24 @@ func TestAKeyIsMadeWhenThereIsNone(t *testing.T) {
 	}
 }
 
-func TestAStartSaysWhereTheRunIs(t *testing.T) {
-	h := New(options(always(events.Answer{Status: events.StatusApplied, Result: json.RawMessage(`{"id":"abc123","workflow":"release"}`)})))
-	w := call(t, h, "t-user", "POST /v1/runs", `{"workflow":"release"}`)
+func TestStartRun_SetsLocationHeader(t *testing.T) {
+	h := New(testOptions(fixedAnswerService(events.Answer{Status: events.StatusApplied, Result: json.RawMessage(`{"id":"abc123","workflow":"release"}`)})))
+	w := doRequest(t, h, "t-user", "POST /v1/runs", `{"workflow":"release"}`)
 	var run events.RunView
 	if err := json.Unmarshal(w.Body.Bytes(), &run); err != nil || w.Code != 201 || run.ID != "abc123" || w.Header().Get("Location") != "/v1/runs/abc123" {
 		t.Errorf("%d %v %s", w.Code, w.Header(), w.Body)
 	}
 }
 
-func TestRecordsKeepTheirBytes(t *testing.T) {
+func TestRecords_ServedByteForByte(t *testing.T) {
 	const record = `{"b":1,"a":"<&>\u003c","n":12345678901234567890}`
-	h := New(options(always(events.Answer{Status: events.StatusApplied, Result: json.RawMessage(`{"records":[{"seq":3,"hash":"h","record":` + record + `}]}`)})))
-	if w := call(t, h, "t-user", "GET /v1/runs/r1/records", ""); !strings.Contains(w.Body.String(), record) {
+	h := New(testOptions(fixedAnswerService(events.Answer{Status: events.StatusApplied, Result: json.RawMessage(`{"records":[{"seq":3,"hash":"h","record":` + record + `}]}`)})))
+	if w := doRequest(t, h, "t-user", "GET /v1/runs/r1/records", ""); !strings.Contains(w.Body.String(), record) {
 		t.Errorf("the record came as %s, want it with %s", w.Body, record)
 	}
 }
 
-func TestRequestsThatMakeNoSenseAreNotPassedOn(t *testing.T) {
+func TestInvalidRequests_NeverReachService(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		route, body string
@@ -196,36 +197,36 @@ func TestRequestsThatMakeNoSenseAreNotPassedOn(t *testing.T) {
 		{"GET /v1/runs?statsu=waiting", ``, 422, "query.statsu"},
 		{"GET /v1/runs/r1/output?wait=21", ``, 422, "query.wait"},
 		{"POST /v1/runs", `{"workflow":"` + strings.Repeat("x", 2<<20) + `"}`, 413, ""},
-		{"POST /v1/definitions", `{"files":[{"name":"a","content":"` + strings.Repeat("x", maxDefinitions) + `"}]}`, 413, ""},
+		{"POST /v1/definitions", `{"files":[{"name":"a","content":"` + strings.Repeat("x", maxDefinitionsBytes) + `"}]}`, 413, ""},
 	} {
-		f := &fake{}
-		p := wantProblem(t, call(t, New(options(f)), "t-user", c.route, c.body), c.status, "invalid")
+		f := &fakeService{}
+		p := wantProblem(t, doRequest(t, New(testOptions(f)), "t-user", c.route, c.body), c.status, "invalid")
 		if !strings.Contains(p.Detail, c.says) {
 			t.Errorf("%s: %q does not say %q", c.route, p.Detail, c.says)
 		}
-		if f.count() != 0 {
+		if f.callCount() != 0 {
 			t.Errorf("%s: the service was asked", c.route)
 		}
 	}
-	w := call(t, New(options(&fake{})), "t-user", "POST /v1/runs", "workflow=x", "Content-Type", "application/x-www-form-urlencoded")
+	w := doRequest(t, New(testOptions(&fakeService{})), "t-user", "POST /v1/runs", "workflow=x", "Content-Type", "application/x-www-form-urlencoded")
 	wantProblem(t, w, 415, "invalid")
-	w = call(t, New(options(&fake{})), "t-user", "POST /v1/runs/r1/cancel", "", "Idempotency-Key", strings.Repeat("k", 101))
+	w = doRequest(t, New(testOptions(&fakeService{})), "t-user", "POST /v1/runs/r1/cancel", "", "Idempotency-Key", strings.Repeat("k", 101))
 	wantProblem(t, w, 422, "invalid")
 }
 
-func TestADefinitionWithAProblemIsNoSuccess(t *testing.T) {
-	answer := func(problems string) *fake {
-		return &fake{answers: func(context.Context, string, []byte) events.Answer {
+func TestApply_InvalidDefinitionReturns422(t *testing.T) {
+	answer := func(problems string) *fakeService {
+		return &fakeService{respond: func(context.Context, string, []byte) events.Answer {
 			return events.Answer{Status: events.StatusApplied, Result: json.RawMessage(`{"definitions":[{"kind":"Workflow","name":"a","digest":"d","change":"created"}],"text":"a.yaml:3:1: bad","problems":` + problems + `}`)}
 		}}
 	}
 	const body = `{"files":[{"name":"a.yaml","content":"x"}]}`
-	w := call(t, New(options(answer(`[{"code":"unknown-key","message":"bad"},{"code":"x","warning":true}]`))), "t-user", "POST /v1/definitions", body)
+	w := doRequest(t, New(testOptions(answer(`[{"code":"unknown-key","message":"bad"},{"code":"x","warning":true}]`))), "t-user", "POST /v1/definitions", body)
 	p := wantProblem(t, w, 422, "invalid")
 	if p.Detail != "a.yaml:3:1: bad" || p.Applied == nil || len(p.Applied.Definitions) != 1 || len(p.Applied.Problems) != 2 {
 		t.Errorf("the problem does not say what came of each document: %s", w.Body)
 	}
-	if w := call(t, New(options(answer(`[{"code":"x","warning":true}]`))), "t-user", "POST /v1/definitions", body); w.Code != 200 {
+	if w := doRequest(t, New(testOptions(answer(`[{"code":"x","warning":true}]`))), "t-user", "POST /v1/definitions", body); w.Code != 200 {
 		t.Errorf("a warning refused definitions: %d %s", w.Code, w.Body)
 	}
 }

@@ -17,105 +17,105 @@ import (
 	"github.com/penstock-cd/penstock/events/cdevents"
 )
 
-// Parameters of a stream of events.
+// Settings of the event stream.
 const (
-	reconnectMs  = 2000             // a client comes back after
-	pageSize     = 100              // events that are read at once
-	writeTimeout = 30 * time.Second // a client that takes nothing for so long is gone
+	reconnectMs  = 2000             // how long a client waits before it reconnects
+	pageSize     = 100              // events per read
+	writeTimeout = 30 * time.Second // a client that reads nothing for this long is disconnected
 )
 
-// formCDEvents asks for events as CDEvents.
+// formCDEvents is the value of the form parameter that selects CDEvents.
 const formCDEvents = "cdevents"
 
-// same leaves an event as it is.
-func same(e events.Event) []events.Event { return []events.Event{e} }
+// passThrough returns an event unchanged.
+func passThrough(e events.Event) []events.Event { return []events.Event{e} }
 
-// stream sends events as they happen, as server-sent events. Each message is
-// one CloudEvent in structured JSON. The id of a message is a cursor: a client
-// that comes back with it goes on behind it, and nothing is repeated.
-func (s *server) stream(w http.ResponseWriter, r *http.Request) {
-	q, err := s.query(r)
+// streamEvents streams events as server-sent events. Each message is one CloudEvent
+// in structured JSON. Its id is a cursor: a client that reconnects with it resumes
+// after that message, without duplicates.
+func (s *server) streamEvents(w http.ResponseWriter, r *http.Request) {
+	q, err := s.parseStreamQuery(r)
 	if err != nil {
-		fail(w, r, err)
+		writeError(w, r, err)
 		return
 	}
-	form := same
+	form := passThrough
 	if r.URL.Query().Get("form") == formCDEvents {
 		types, site := q.Types, cmp.Or(s.o.URL, "http://"+r.Host)
 		q.Types, form = nil, func(e events.Event) []events.Event {
 			return slices.DeleteFunc(cdevents.From(&e, site), func(e events.Event) bool { return !events.MatchTypes(types, e.Type) })
 		}
 	}
-	page, err := ask[events.EventPage](r.Context(), s, events.VerbEvents, q)
+	page, err := callAndDecode[events.EventPage](r.Context(), s, events.VerbEvents, q)
 	if err != nil {
-		fail(w, r, err)
+		writeError(w, r, err)
 		return
 	}
 	h := w.Header()
 	h.Set("Content-Type", "text/event-stream")
-	h.Set("X-Accel-Buffering", "no") // or nginx keeps events back
-	out := &sse{w, http.NewResponseController(w), form}
-	if out.send(fmt.Sprintf("retry: %d\n\n", reconnectMs)) != nil || out.page(q.After, page, true) != nil {
+	h.Set("X-Accel-Buffering", "no") // otherwise nginx buffers events
+	out := &sseWriter{w, http.NewResponseController(w), form}
+	if out.send(fmt.Sprintf("retry: %d\n\n", reconnectMs)) != nil || out.sendPage(q.After, page, true) != nil {
 		return
 	}
-	q.After, q.End, q.Wait = page.Next, false, s.heartbeat.Milliseconds()
-	s.metrics.streams.Inc()
-	defer s.metrics.streams.Dec()
-	s.follow(r.Context(), out, q)
+	q.After, q.End, q.Wait = page.Next, false, s.heartbeatInterval.Milliseconds()
+	s.metrics.openStreams.Inc()
+	defer s.metrics.openStreams.Dec()
+	s.forwardEvents(r.Context(), out, q)
 }
 
-// query reads what a client wants to see. Without a cursor a stream begins
-// with what happens from now on.
-func (s *server) query(r *http.Request) (q events.ReadEvents, err error) {
+// parseStreamQuery reads the filters and the cursor of a request. Without a cursor,
+// the stream has only new events.
+func (s *server) parseStreamQuery(r *http.Request) (q events.ReadEvents, err error) {
 	params, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return q, invalid("the query of the URL: %v", err)
+		return q, badRequestf("the query of the URL: %v", err)
 	}
 	for name, values := range params {
 		switch name {
 		case "run", "after", "form":
 			if len(values) > 1 {
-				return q, invalid("query parameter %s: it may be given once", name)
+				return q, badRequestf("query parameter %s: it may be given once", name)
 			}
 		case "types":
 			for _, v := range values {
 				q.Types = append(q.Types, strings.FieldsFunc(v, func(r rune) bool { return r == ',' })...)
 			}
 		default:
-			return q, invalid("query parameter %s: there is none of this name; there are run, types, after and form", name)
+			return q, badRequestf("query parameter %s: there is none of this name; there are run, types, after and form", name)
 		}
 	}
 	if form := params.Get("form"); form != "" && form != formCDEvents {
-		return q, invalid("query parameter form: %q is not known; there is %s", form, formCDEvents)
+		return q, badRequestf("query parameter form: %q is not known; there is %s", form, formCDEvents)
 	}
 	q.Limit = pageSize
 	cursor := params.Get("after")
-	if last := r.Header.Get("Last-Event-ID"); last != "" { // a client that comes back has the URL that it began with
+	if last := r.Header.Get("Last-Event-ID"); last != "" { // a reconnecting client still uses its original URL
 		cursor = last
 	}
 	if q.End = cursor == ""; !q.End {
 		if q.After, err = strconv.ParseUint(cursor, 10, 64); err != nil {
-			return q, invalid("cursor %q: it is the id of an event of this stream, or 0 for the oldest one that is stored", cursor)
+			return q, badRequestf("cursor %q: it is the id of an event of this stream, or 0 for the oldest one that is stored", cursor)
 		}
 	}
 	if run := params.Get("run"); run != "" {
-		q.Run, err = s.runOf(r.Context(), run)
+		q.Run, err = s.resolveRunID(r.Context(), run)
 	}
 	return q, err
 }
 
-// runOf finds a run by the beginning of its id and gives the whole id.
-func (s *server) runOf(ctx context.Context, prefix string) (string, error) {
-	run, err := ask[events.RunView](ctx, s, events.VerbGet, events.GetRun{Run: prefix})
+// resolveRunID expands a prefix to a full run ID.
+func (s *server) resolveRunID(ctx context.Context, prefix string) (string, error) {
+	run, err := callAndDecode[events.RunView](ctx, s, events.VerbGet, events.GetRun{Run: prefix})
 	if err != nil {
 		return "", err
 	}
 	return run.ID, nil
 }
 
-// follow reads page after page until the client is gone, its token is not
-// good any more, or the engine does not answer; the client then comes back.
-func (s *server) follow(ctx context.Context, out *sse, q events.ReadEvents) {
+// forwardEvents sends pages of events until the client disconnects, its token
+// becomes invalid, or the engine fails to respond. The client then reconnects.
+func (s *server) forwardEvents(ctx context.Context, out *sseWriter, q events.ReadEvents) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {
@@ -125,11 +125,11 @@ func (s *server) follow(ctx context.Context, out *sse, q events.ReadEvents) {
 	answers := make(chan result, 1)
 	read := func(q events.ReadEvents) {
 		go func() {
-			page, err := ask[events.EventPage](ctx, s, events.VerbEvents, q)
+			page, err := callAndDecode[events.EventPage](ctx, s, events.VerbEvents, q)
 			answers <- result{page, err}
 		}()
 	}
-	beat := time.NewTicker(s.heartbeat)
+	beat := time.NewTicker(s.heartbeatInterval)
 	defer beat.Stop()
 	read(q)
 	for {
@@ -138,15 +138,15 @@ func (s *server) follow(ctx context.Context, out *sse, q events.ReadEvents) {
 		case <-ctx.Done():
 			return
 		case <-beat.C:
-			if s.ended(ctx) != nil {
+			if s.recheckToken(ctx) != nil {
 				return
 			}
 			err = out.send(": the stream is alive\n\n")
 		case a := <-answers:
-			if a.err != nil || s.ended(ctx) != nil {
+			if a.err != nil || s.recheckToken(ctx) != nil {
 				return
 			}
-			err = out.page(q.After, a.page, false)
+			err = out.sendPage(q.After, a.page, false)
 			q.After = a.page.Next
 			read(q)
 		}
@@ -156,30 +156,30 @@ func (s *server) follow(ctx context.Context, out *sse, q events.ReadEvents) {
 	}
 }
 
-// sse writes server-sent events to one client.
-type sse struct {
-	w    http.ResponseWriter
-	ctrl *http.ResponseController
-	form func(events.Event) []events.Event // what a client gets for an event
+// sseWriter writes server-sent events to one client.
+type sseWriter struct {
+	w       http.ResponseWriter
+	ctrl    *http.ResponseController
+	convert func(events.Event) []events.Event // maps an event to the events that the client gets
 }
 
-// page sends the events of a page, each with the cursor behind it; the last one
-// has that of the page. When it moved over events that the client does not
-// want, or at the start, the cursor goes alone, which clients remember without
-// seeing a message.
-func (s *sse) page(after uint64, p events.EventPage, always bool) error {
+// sendPage sends a page of events, each with the cursor that follows it; the last
+// one has the page's cursor. If the page skipped filtered events, or if always is
+// set, the cursor is sent without data, which clients store without seeing a
+// message.
+func (s *sseWriter) sendPage(after uint64, p events.EventPage, always bool) error {
 	var b bytes.Buffer
-	told := false // the cursor of the page
+	cursorSent := false // whether the page's cursor was written
 	for i, ev := range p.Events {
-		list := s.form(ev)
+		list := s.convert(ev)
 		for n, one := range list {
 			data, err := json.Marshal(one)
 			if err != nil {
 				return err
 			}
-			switch last := n == len(list)-1; { // whoever comes back between them gets all again
+			switch last := n == len(list)-1; { // a client that reconnects in between gets the whole group again
 			case last && i == len(p.Events)-1:
-				told = true
+				cursorSent = true
 				fmt.Fprintf(&b, "id: %d\n", p.Next)
 			case last && i < len(p.Cursors):
 				fmt.Fprintf(&b, "id: %d\n", p.Cursors[i])
@@ -187,17 +187,17 @@ func (s *sse) page(after uint64, p events.EventPage, always bool) error {
 			fmt.Fprintf(&b, "data: %s\n\n", data)
 		}
 	}
-	if !told && (always || p.Next != after) {
+	if !cursorSent && (always || p.Next != after) {
 		fmt.Fprintf(&b, "id: %d\n\n", p.Next)
 	}
 	return s.send(b.String())
 }
 
-func (s *sse) send(text string) error {
+func (s *sseWriter) send(text string) error {
 	if text == "" {
 		return nil
 	}
-	s.ctrl.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every writer can; then the server's timeouts hold
+	s.ctrl.SetWriteDeadline(time.Now().Add(writeTimeout)) // if unsupported, the server's timeouts apply
 	if _, err := s.w.Write([]byte(text)); err != nil {
 		return err
 	}

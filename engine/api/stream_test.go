@@ -21,22 +21,22 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// outbox is a service that has events 1 to n, event i at sequence i, and more
-// when they are added.
-type outbox struct {
-	fake
+// fakeEventService is a service with events 1 to n, where event i has sequence i.
+// More can be added.
+type fakeEventService struct {
+	fakeService
 	mu    sync.Mutex
 	n     uint64
-	added chan struct{} // closed when one is added
+	added chan struct{} // closed when an event is added
 }
 
-func newOutbox(n uint64) *outbox {
-	o := &outbox{n: n, added: make(chan struct{})}
-	o.answers = o.answer
+func newFakeEventService(n uint64) *fakeEventService {
+	o := &fakeEventService{n: n, added: make(chan struct{})}
+	o.respond = o.handleRequest
 	return o
 }
 
-func (o *outbox) add() {
+func (o *fakeEventService) addEvent() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.n++
@@ -44,13 +44,13 @@ func (o *outbox) add() {
 	o.added = make(chan struct{})
 }
 
-func (o *outbox) newest() (uint64, <-chan struct{}) {
+func (o *fakeEventService) latestSeq() (uint64, <-chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.n, o.added
 }
 
-func (o *outbox) answer(ctx context.Context, verb string, body []byte) events.Answer {
+func (o *fakeEventService) handleRequest(ctx context.Context, verb string, body []byte) events.Answer {
 	if verb == events.VerbGet {
 		return events.Answer{Status: events.StatusApplied, Result: json.RawMessage(`{"id":"r1-whole"}`)}
 	}
@@ -58,11 +58,11 @@ func (o *outbox) answer(ctx context.Context, verb string, body []byte) events.An
 	if err := json.Unmarshal(body, &q); err != nil {
 		panic(err)
 	}
-	n, added := o.newest()
+	n, added := o.latestSeq()
 	if !q.End && q.After == n && q.Wait > 0 {
 		select {
 		case <-added:
-			n, _ = o.newest()
+			n, _ = o.latestSeq()
 		case <-ctx.Done():
 		}
 	}
@@ -72,7 +72,7 @@ func (o *outbox) answer(ctx context.Context, verb string, body []byte) events.An
 	} else {
 		for i := q.After + 1; i <= n && len(page.Events) < 3; i++ {
 			page.Next = i
-			if i != 4 { // event 4 is one that nobody wants
+			if i != 4 { // event 4 is always filtered out
 				page.Events = append(page.Events, events.Event{ID: fmt.Sprint(i), Source: "/test", Type: "t"})
 				page.Cursors = append(page.Cursors, i)
 			}
@@ -85,18 +85,18 @@ func (o *outbox) answer(ctx context.Context, verb string, body []byte) events.An
 	return events.Answer{Status: events.StatusApplied, Result: result}
 }
 
-// message is one block of a stream.
-type message struct {
+// sseMessage is one block of a server-sent event stream.
+type sseMessage struct {
 	id    string
 	event events.Event
-	text  string // the block as it came
+	text  string // the raw block
 }
 
-// messages reads blocks until there are n with an event.
-func messages(t *testing.T, r io.Reader, n int) []message {
+// readSSEMessages reads blocks until n of them contain an event.
+func readSSEMessages(t *testing.T, r io.Reader, n int) []sseMessage {
 	t.Helper()
-	var out []message
-	m := message{}
+	var out []sseMessage
+	m := sseMessage{}
 	sc := bufio.NewScanner(r)
 	for count := 0; count < n && sc.Scan(); {
 		line := sc.Text()
@@ -112,19 +112,19 @@ func messages(t *testing.T, r io.Reader, n int) []message {
 		}
 		if line == "" {
 			out = append(out, m)
-			m = message{}
+			m = sseMessage{}
 		}
 	}
 	if m.text != "" {
 		out = append(out, m)
 	}
-	if len(ids(out)) < n {
-		t.Fatalf("the stream ended after %d of %d events: %v", len(ids(out)), n, sc.Err())
+	if len(eventIDs(out)) < n {
+		t.Fatalf("the stream ended after %d of %d events: %v", len(eventIDs(out)), n, sc.Err())
 	}
 	return out
 }
 
-func ids(list []message) (out []string) {
+func eventIDs(list []sseMessage) (out []string) {
 	for _, m := range list {
 		if m.event.ID != "" {
 			out = append(out, m.event.ID)
@@ -133,7 +133,7 @@ func ids(list []message) (out []string) {
 	return out
 }
 
-func lastID(list []message) (id string) {
+func lastCursor(list []sseMessage) (id string) {
 	for _, m := range list {
 		if m.id != "" {
 			id = m.id
@@ -142,70 +142,70 @@ func lastID(list []message) (id string) {
 	return id
 }
 
-func serve(t *testing.T, f Service, beat time.Duration) string {
+func startStreamServer(t *testing.T, f Service, beat time.Duration) string {
 	t.Helper()
-	s := newServer(options(f))
+	s := newServer(testOptions(f))
 	if beat > 0 {
-		s.heartbeat = beat
+		s.heartbeatInterval = beat
 	}
-	srv := httptest.NewServer(s.handler())
+	srv := httptest.NewServer(s.newHandler())
 	t.Cleanup(srv.CloseClientConnections)
 	t.Cleanup(srv.Close)
 	return srv.URL
 }
 
-func TestAStreamGoesOnBehindTheLastEventSeen(t *testing.T) {
-	f := newOutbox(5)
-	url := serve(t, f, 0)
-	ctx := deadline(t)
-	resp := client(ctx, t, url+"/v1/events?after=0", "t-user")
+func TestEventStream_ResumesAfterLastEventID(t *testing.T) {
+	f := newFakeEventService(5)
+	url := startStreamServer(t, f, 0)
+	ctx := contextWithTimeout(t)
+	resp := httpGet(ctx, t, url+"/v1/events?after=0", "t-user")
 	if got := resp.Header.Get("Content-Type"); resp.StatusCode != 200 || got != "text/event-stream" {
 		t.Fatalf("%d %s", resp.StatusCode, got)
 	}
-	first := messages(t, resp.Body, 3)
-	if diff := cmp.Diff([]string{"1", "2", "3"}, ids(first)); diff != "" {
+	first := readSSEMessages(t, resp.Body, 3)
+	if diff := cmp.Diff([]string{"1", "2", "3"}, eventIDs(first)); diff != "" {
 		t.Error(diff)
 	}
 	if !strings.HasPrefix(first[0].text, "retry: ") {
 		t.Errorf("the stream begins with %q", first[0].text)
 	}
 	resp.Body.Close()
-	if lastID(first) != "3" {
-		t.Fatalf("the cursor is %q", lastID(first))
+	if lastCursor(first) != "3" {
+		t.Fatalf("the cursor is %q", lastCursor(first))
 	}
 
-	// as an EventSource comes back: the URL that it began with, and the id
-	resp = client(ctx, t, url+"/v1/events?after=0", "t-user", "Last-Event-ID", lastID(first))
-	rest := messages(t, resp.Body, 1)
-	f.add()
-	rest = append(rest, messages(t, resp.Body, 1)...)
-	if diff := cmp.Diff([]string{"5", "6"}, ids(rest)); diff != "" {
+	// Reconnect like an EventSource: with the original URL and the last ID.
+	resp = httpGet(ctx, t, url+"/v1/events?after=0", "t-user", "Last-Event-ID", lastCursor(first))
+	rest := readSSEMessages(t, resp.Body, 1)
+	f.addEvent()
+	rest = append(rest, readSSEMessages(t, resp.Body, 1)...)
+	if diff := cmp.Diff([]string{"5", "6"}, eventIDs(rest)); diff != "" {
 		t.Error(diff)
 	}
-	if lastID(rest) != "6" {
-		t.Errorf("the cursor is %q", lastID(rest))
+	if lastCursor(rest) != "6" {
+		t.Errorf("the cursor is %q", lastCursor(rest))
 	}
 }
 
-func TestAStreamThatBreaksInsideOfAPageRepeatsNothing(t *testing.T) {
-	url := serve(t, newOutbox(3), 0)
-	ctx := deadline(t)
-	first := messages(t, client(ctx, t, url+"/v1/events?after=0", "t-user").Body, 2) // 1 and 2, of a page of 3
-	if lastID(first) != "2" {
-		t.Fatalf("the cursor behind event 2 is %q", lastID(first))
+func TestEventStream_ResumesMidPageWithoutDuplicates(t *testing.T) {
+	url := startStreamServer(t, newFakeEventService(3), 0)
+	ctx := contextWithTimeout(t)
+	first := readSSEMessages(t, httpGet(ctx, t, url+"/v1/events?after=0", "t-user").Body, 2) // 1 and 2, of a page of 3
+	if lastCursor(first) != "2" {
+		t.Fatalf("the cursor behind event 2 is %q", lastCursor(first))
 	}
-	rest := messages(t, client(ctx, t, url+"/v1/events?after=0", "t-user", "Last-Event-ID", lastID(first)).Body, 1)
-	if diff := cmp.Diff([]string{"3"}, ids(rest)); diff != "" {
+	rest := readSSEMessages(t, httpGet(ctx, t, url+"/v1/events?after=0", "t-user", "Last-Event-ID", lastCursor(first)).Body, 1)
+	if diff := cmp.Diff([]string{"3"}, eventIDs(rest)); diff != "" {
 		t.Error(diff)
 	}
 }
 
-func TestAStreamWithoutACursorBeginsNow(t *testing.T) {
-	f := newOutbox(9)
-	resp := client(deadline(t), t, serve(t, f, 0)+"/v1/events", "t-user")
-	f.add()
-	got := messages(t, resp.Body, 1)
-	if diff := cmp.Diff([]string{"10"}, ids(got)); diff != "" {
+func TestEventStream_StartsAtEndWithoutCursor(t *testing.T) {
+	f := newFakeEventService(9)
+	resp := httpGet(contextWithTimeout(t), t, startStreamServer(t, f, 0)+"/v1/events", "t-user")
+	f.addEvent()
+	got := readSSEMessages(t, resp.Body, 1)
+	if diff := cmp.Diff([]string{"10"}, eventIDs(got)); diff != "" {
 		t.Error(diff)
 	}
 	if got[1].id != "9" {
@@ -213,19 +213,19 @@ func TestAStreamWithoutACursorBeginsNow(t *testing.T) {
 	}
 }
 
-func TestTheCursorMovesOverEventsThatAreNotWanted(t *testing.T) {
-	f := newOutbox(3)
-	resp := client(deadline(t), t, serve(t, f, 0)+"/v1/events?after=3", "t-user")
-	f.add() // number 4 is not wanted
-	f.add()
-	got := messages(t, resp.Body, 1)
-	if !slices.ContainsFunc(got, func(m message) bool { return m.id == "4" && m.event.ID == "" }) && lastID(got) != "5" {
+func TestEventStream_CursorSkipsFilteredEvents(t *testing.T) {
+	f := newFakeEventService(3)
+	resp := httpGet(contextWithTimeout(t), t, startStreamServer(t, f, 0)+"/v1/events?after=3", "t-user")
+	f.addEvent() // event 4 is filtered out
+	f.addEvent()
+	got := readSSEMessages(t, resp.Body, 1)
+	if !slices.ContainsFunc(got, func(m sseMessage) bool { return m.id == "4" && m.event.ID == "" }) && lastCursor(got) != "5" {
 		t.Errorf("got %+v", got)
 	}
 }
 
-func TestAnIdleStreamIsKeptAlive(t *testing.T) {
-	resp := client(deadline(t), t, serve(t, newOutbox(0), 5*time.Millisecond)+"/v1/events", "t-user")
+func TestEventStream_SendsHeartbeats(t *testing.T) {
+	resp := httpGet(contextWithTimeout(t), t, startStreamServer(t, newFakeEventService(0), 5*time.Millisecond)+"/v1/events", "t-user")
 	sc := bufio.NewScanner(resp.Body)
 	for n := 0; n < 3; {
 		if !sc.Scan() {
@@ -237,8 +237,9 @@ func TestAnIdleStreamIsKeptAlive(t *testing.T) {
 	}
 }
 
-// revocable makes tokens work until the flag is set.
-func revocable(o Options) (Options, *atomic.Bool) {
+// withRevocableTokens returns options whose tokens are valid until the returned flag
+// is set.
+func withRevocableTokens(o Options) (Options, *atomic.Bool) {
 	revoked, known := new(atomic.Bool), o.Authenticate
 	o.Authenticate = func(token string) (events.Principal, bool) {
 		p, ok := known(token)
@@ -248,18 +249,18 @@ func revocable(o Options) (Options, *atomic.Bool) {
 	return o, revoked
 }
 
-func TestAStreamEndsBeforeTheNextEventWhenItsTokenDoes(t *testing.T) {
-	f := newOutbox(0)
+func TestEventStream_EndsWhenTokenIsRevoked(t *testing.T) {
+	f := newFakeEventService(0)
 	for name, beat := range map[string]time.Duration{"at the next event": time.Hour, "without one": 5 * time.Millisecond} {
-		o, revoked := revocable(options(f))
+		o, revoked := withRevocableTokens(testOptions(f))
 		s := newServer(o)
-		s.heartbeat = beat
-		srv := httptest.NewServer(s.handler())
+		s.heartbeatInterval = beat
+		srv := httptest.NewServer(s.newHandler())
 		defer srv.Close()
-		resp := client(deadline(t), t, srv.URL+"/v1/events", "t-user")
+		resp := httpGet(contextWithTimeout(t), t, srv.URL+"/v1/events", "t-user")
 		revoked.Store(true)
 		if beat == time.Hour {
-			f.add()
+			f.addEvent()
 		}
 		if text, err := io.ReadAll(resp.Body); err != nil || strings.Contains(string(text), "data:") {
 			t.Errorf("%s: %v, %s", name, err, text)
@@ -267,52 +268,52 @@ func TestAStreamEndsBeforeTheNextEventWhenItsTokenDoes(t *testing.T) {
 	}
 }
 
-func TestWhoWaitsForOutputGetsNoneWhenTheTokenHasEnded(t *testing.T) {
-	f := &fake{}
-	o, revoked := revocable(options(f))
-	f.answers = func(context.Context, string, []byte) events.Answer {
+func TestOutputLongPoll_RechecksToken(t *testing.T) {
+	f := &fakeService{}
+	o, revoked := withRevocableTokens(testOptions(f))
+	f.respond = func(context.Context, string, []byte) events.Answer {
 		revoked.Store(true)
 		return events.Answer{Status: events.StatusApplied, Result: json.RawMessage(`{"chunks":[],"next":1}`)}
 	}
-	p := wantProblem(t, call(t, New(o), "t-user", "GET /v1/runs/r1/output?wait=20", ""), 401, "unauthenticated")
+	p := wantProblem(t, doRequest(t, New(o), "t-user", "GET /v1/runs/r1/output?wait=20", ""), 401, "unauthenticated")
 	if p.Detail != "it ended yesterday: renew it" {
 		t.Errorf("nobody says what to do: %s", p.Detail)
 	}
 }
 
-func TestAStreamAsksForWhatIsWanted(t *testing.T) {
-	f := newOutbox(0)
-	resp := client(deadline(t), t, serve(t, f, 0)+"/v1/events?after=0&run=r1&types=run.*,task.queued&types=x", "t-user")
+func TestEventStream_PassesFilters(t *testing.T) {
+	f := newFakeEventService(0)
+	resp := httpGet(contextWithTimeout(t), t, startStreamServer(t, f, 0)+"/v1/events?after=0&run=r1&types=run.*,task.queued&types=x", "t-user")
 	if resp.StatusCode != http.StatusOK {
 		t.Fatal(resp.Status)
 	}
-	f.fake.mu.Lock()
-	defer f.fake.mu.Unlock()
-	if got := f.asked[0]; got.verb != events.VerbGet || got.body != `{"run":"r1"}` {
+	f.fakeService.mu.Lock()
+	defer f.fakeService.mu.Unlock()
+	if got := f.calls[0]; got.verb != events.VerbGet || got.body != `{"run":"r1"}` {
 		t.Errorf("the run is not looked for: %+v", got)
 	}
-	if got := f.asked[1]; got.body != `{"run":"r1-whole","types":["run.*","task.queued","x"],"limit":100}` {
+	if got := f.calls[1]; got.body != `{"run":"r1-whole","types":["run.*","task.queued","x"],"limit":100}` {
 		t.Errorf("asked %+v", got)
 	}
 }
 
-func TestAStreamThatCannotBeginIsAProblem(t *testing.T) {
+func TestEventStream_RejectsInvalidQuery(t *testing.T) {
 	t.Parallel()
 	for _, route := range []string{"GET /v1/events?after=x", "GET /v1/events?after=-1", "GET /v1/events?type=run.started", "GET /v1/events?after=1&after=2", "GET /v1/events?a=%zz"} {
-		wantProblem(t, call(t, New(options(newOutbox(0))), "t-user", route, ""), 400, "invalid")
+		wantProblem(t, doRequest(t, New(testOptions(newFakeEventService(0))), "t-user", route, ""), 400, "invalid")
 	}
-	h := New(options(always(events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "there is no run"})))
-	wantProblem(t, call(t, h, "t-user", "GET /v1/events?run=zz", ""), 404, "not_found")
+	h := New(testOptions(fixedAnswerService(events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "there is no run"})))
+	wantProblem(t, doRequest(t, h, "t-user", "GET /v1/events?run=zz", ""), 404, "not_found")
 }
 
-func TestAStreamMaySpeakCDEvents(t *testing.T) {
-	f := &fake{answers: func(ctx context.Context, _ string, body []byte) events.Answer {
+func TestEventStream_CDEventsFormat(t *testing.T) {
+	f := &fakeService{respond: func(ctx context.Context, _ string, body []byte) events.Answer {
 		var q events.ReadEvents
 		if err := json.Unmarshal(body, &q); err != nil {
 			panic(err)
 		}
 		page := events.EventPage{Next: 2}
-		if q.After == 0 && len(q.Types) == 0 { // types are those of CDEvents
+		if q.After == 0 && len(q.Types) == 0 { // the types filter applies to CDEvents, so the service must not get it
 			page.Events = []events.Event{{ID: "a", Source: "/run", Type: events.TaskFinished, Data: []byte(`{"run": "r", "kind": "build", "worker": "w"}`)}, {ID: "b", Source: "/run", Type: events.KeyQueued, Data: []byte(`{}`)}}
 			page.Cursors = []uint64{1, 2}
 		} else {
@@ -324,8 +325,8 @@ func TestAStreamMaySpeakCDEvents(t *testing.T) {
 		}
 		return events.Answer{Status: events.StatusApplied, Result: result}
 	}}
-	url := serve(t, f, 0)
-	got := messages(t, client(deadline(t), t, url+"/v1/events?after=0&form=cdevents&types=dev.cdevents.build.finished.*,dev.cdevents.taskrun.*", "t-user").Body, 3)
+	url := startStreamServer(t, f, 0)
+	got := readSSEMessages(t, httpGet(contextWithTimeout(t), t, url+"/v1/events?after=0&form=cdevents&types=dev.cdevents.build.finished.*,dev.cdevents.taskrun.*", "t-user").Body, 3)
 	var types, cursors []string
 	for _, m := range got {
 		if m.event.Type != "" {
@@ -336,7 +337,7 @@ func TestAStreamMaySpeakCDEvents(t *testing.T) {
 	if !slices.Equal(types, want) || !slices.Equal(cursors, []string{"", "", "1"}) {
 		t.Errorf("got %q with the cursors %q", types, cursors)
 	}
-	if resp := client(deadline(t), t, url+"/v1/events?form=xml", "t-user"); resp.StatusCode != http.StatusBadRequest && resp.StatusCode != http.StatusUnprocessableEntity {
+	if resp := httpGet(contextWithTimeout(t), t, url+"/v1/events?form=xml", "t-user"); resp.StatusCode != http.StatusBadRequest && resp.StatusCode != http.StatusUnprocessableEntity {
 		t.Errorf("an unknown form is answered %s", resp.Status)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 const oneEvent = `{"specversion":"1.0","id":"1","source":"ci.example.com/shop","type":"com.example.commit","data":{"commit":"abc"}}`
 
-func TestTheWebhookTakesEveryModeOfCloudEvents(t *testing.T) {
+func TestPublishEvent_AcceptsAllCloudEventsModes(t *testing.T) {
 	binary := []string{"Content-Type", "text/plain", "Ce-Specversion", "1.0", "Ce-Id", "1", "Ce-Source", "ci.example.com/shop", "Ce-Type", "com.example.commit", "Ce-Subject", "a%20b", "Ce-Traceparent", "00-1"}
 	for name, c := range map[string]struct {
 		body    string
@@ -28,8 +28,8 @@ func TestTheWebhookTakesEveryModeOfCloudEvents(t *testing.T) {
 		"a batch without event": {"[]", []string{"Content-Type", "application/cloudevents-batch+json"}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := &fake{}
-			w := call(t, New(options(f)), "t-publisher", "POST /v1/events", c.body, c.headers...)
+			f := &fakeService{}
+			w := doRequest(t, New(testOptions(f)), "t-publisher", "POST /v1/events", c.body, c.headers...)
 			if w.Code != 202 || strings.TrimSpace(w.Body.String()) != fmt.Sprintf(`{"accepted":%d}`, c.want) || len(f.ingested) != c.want {
 				t.Fatalf("%d %s, stored %d", w.Code, w.Body, len(f.ingested))
 			}
@@ -38,8 +38,8 @@ func TestTheWebhookTakesEveryModeOfCloudEvents(t *testing.T) {
 					t.Errorf("stored %+v", ev)
 				}
 			}
-			if c.want > 0 && f.by[0] != "ci.example.com" {
-				t.Errorf("published by %q", f.by[0])
+			if c.want > 0 && f.publishers[0] != "ci.example.com" {
+				t.Errorf("published by %q", f.publishers[0])
 			}
 			if name == "binary" {
 				if ev := f.ingested[0]; ev.Subject != "a b" || string(ev.Data) != "some text" || ev.Extensions["traceparent"] != "00-1" {
@@ -50,21 +50,21 @@ func TestTheWebhookTakesEveryModeOfCloudEvents(t *testing.T) {
 	}
 }
 
-func TestAUserPublishesWithThePermissionOfAUser(t *testing.T) {
-	f := &fake{}
-	w := call(t, New(options(f)), "t-user", "POST /v1/events", oneEvent, "Content-Type", events.ContentType)
-	got := f.last(t)
+func TestPublishEvent_ChecksUserPermission(t *testing.T) {
+	f := &fakeService{}
+	w := doRequest(t, New(testOptions(f)), "t-user", "POST /v1/events", oneEvent, "Content-Type", events.ContentType)
+	got := f.lastCall(t)
 	if w.Code != 202 || got.verb != events.VerbPublish || got.body != oneEvent || len(f.ingested) != 0 {
 		t.Errorf("%d %s, asked %+v", w.Code, w.Body, got)
 	}
-	h := New(options(always(events.Answer{Status: events.StatusError, Code: events.CodeDenied, Reason: "it takes the permission event.publish"})))
-	wantProblem(t, call(t, h, "t-user", "POST /v1/events", oneEvent), 403, "denied")
+	h := New(testOptions(fixedAnswerService(events.Answer{Status: events.StatusError, Code: events.CodeDenied, Reason: "it takes the permission event.publish"})))
+	wantProblem(t, doRequest(t, h, "t-user", "POST /v1/events", oneEvent), 403, "denied")
 }
 
-func TestTheWebhookRefusesWhatIsNoEvent(t *testing.T) {
+func TestPublishEvent_RejectsInvalidEvents(t *testing.T) {
 	t.Parallel()
 	big := `{"specversion":"1.0","id":"1","source":"ci.example.com","type":"t","data":"` + strings.Repeat("x", events.MaxEventSize) + `"}`
-	batch := []string{"Content-Type", batchType}
+	batch := []string{"Content-Type", batchMediaType}
 	for name, c := range map[string]struct {
 		body    string
 		headers []string
@@ -82,70 +82,70 @@ func TestTheWebhookRefusesWhatIsNoEvent(t *testing.T) {
 		"a batch with one bad event":  {"[" + oneEvent + `,{"specversion":"1.0"}]`, batch, 400, "nothing was stored: event 1"},
 		"a batch of null":             {"[null]", batch, 400, "event 0"},
 		"a batch with a large event":  {"[" + big + "]", batch, 400, "262144"},
-		"a batch of too many":         {"[" + strings.Repeat("{},", maxEvents) + "{}]", batch, 413, "501"},
-		"a batch that is too large":   {"[" + strings.Repeat(" ", maxBatch) + "]", batch, 413, "1048576"},
+		"a batch of too many":         {"[" + strings.Repeat("{},", maxBatchEvents) + "{}]", batch, 413, "501"},
+		"a batch that is too large":   {"[" + strings.Repeat(" ", maxBatchBytes) + "]", batch, 413, "1048576"},
 		"a source of somebody else":   {strings.Replace(oneEvent, "ci.example.com", "cd.example.com", 1), nil, 403, "cd.example.com"},
 		"a source that begins alike":  {strings.Replace(oneEvent, "ci.example.com/", "ci.example.community/", 1), nil, 403, "community"},
 		"a content type that is none": {oneEvent, []string{"Content-Type", "application/"}, 400, "Content-Type"},
 		"an event in XML":             {"<event/>", []string{"Content-Type", "application/cloudevents+xml"}, 415, "application/cloudevents+json"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := &fake{}
+			f := &fakeService{}
 			code := "invalid"
 			if c.status == 403 {
 				code = "denied"
 			}
-			p := wantProblem(t, call(t, New(options(f)), "t-publisher", "POST /v1/events", c.body, c.headers...), c.status, code)
+			p := wantProblem(t, doRequest(t, New(testOptions(f)), "t-publisher", "POST /v1/events", c.body, c.headers...), c.status, code)
 			if !strings.Contains(p.Detail, c.says) {
 				t.Errorf("%q does not say %q", p.Detail, c.says)
 			}
-			if f.count() != 0 {
+			if f.callCount() != 0 {
 				t.Error("something was stored")
 			}
 		})
 	}
 }
 
-// Some senders ask before their first event, without a token.
-func TestASenderIsToldThatItMaySend(t *testing.T) {
-	w := call(t, New(options(&fake{})), "", "OPTIONS /v1/events", "", "WebHook-Request-Origin", "sender.example.com")
+// Some senders send a validation request without a token before their first event.
+func TestPublishEvent_Handshake(t *testing.T) {
+	w := doRequest(t, New(testOptions(&fakeService{})), "", "OPTIONS /v1/events", "", "WebHook-Request-Origin", "sender.example.com")
 	if h := w.Header(); w.Code != 200 || h.Get("WebHook-Allowed-Origin") != "sender.example.com" || h.Get("WebHook-Allowed-Rate") != "*" {
 		t.Errorf("%d %v", w.Code, h)
 	}
 }
 
-func TestALargeEventThatFitsIsTaken(t *testing.T) {
+func TestPublishEvent_AcceptsLargeEventWithinLimit(t *testing.T) {
 	data, _ := json.Marshal(base64.StdEncoding.EncodeToString(make([]byte, events.MaxEventSize/2)))
-	f := &fake{}
-	if w := call(t, New(options(f)), "t-publisher", "POST /v1/events", strings.Replace(oneEvent, `{"commit":"abc"}`, string(data), 1)); w.Code != 202 || len(f.ingested) != 1 {
+	f := &fakeService{}
+	if w := doRequest(t, New(testOptions(f)), "t-publisher", "POST /v1/events", strings.Replace(oneEvent, `{"commit":"abc"}`, string(data), 1)); w.Code != 202 || len(f.ingested) != 1 {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 }
 
-func TestABatchThatIsNotStoredWholeMayBeRepeated(t *testing.T) {
-	f := &fake{ingest: func(n int) error {
+func TestPublishEvent_PartialBatchIsRetryable(t *testing.T) {
+	f := &fakeService{ingestErr: func(n int) error {
 		if n == 1 {
 			return errors.New("no space left")
 		}
 		return nil
 	}}
-	w := call(t, New(options(f)), "t-publisher", "POST /v1/events", "["+oneEvent+","+oneEvent+"]", "Content-Type", batchType)
+	w := doRequest(t, New(testOptions(f)), "t-publisher", "POST /v1/events", "["+oneEvent+","+oneEvent+"]", "Content-Type", batchMediaType)
 	p := wantProblem(t, w, 503, "busy")
 	if w.Header().Get("Retry-After") == "" || !strings.Contains(p.Detail, "1 of 2 events are stored") {
 		t.Errorf("%v %q", w.Header(), p.Detail)
 	}
 }
 
-// coded is an error of the service.
-type coded struct{ code, reason string }
+// codedError is a service error with a code.
+type codedError struct{ code, reason string }
 
-func (c coded) Error() string { return c.reason }
-func (c coded) Code() string  { return c.code }
+func (c codedError) Error() string { return c.reason }
+func (c codedError) Code() string  { return c.code }
 
-func TestAPublisherIsToldWhyAnEventIsNotStored(t *testing.T) {
+func TestPublishEvent_ReportsIngestError(t *testing.T) {
 	for code, status := range map[string]int{events.CodeFull: 507, events.CodeInvalid: 422} {
-		f := &fake{ingest: func(int) error { return coded{code, "the store takes no more"} }}
-		w := call(t, New(options(f)), "t-publisher", "POST /v1/events", oneEvent, "Content-Type", events.ContentType)
+		f := &fakeService{ingestErr: func(int) error { return codedError{code, "the store takes no more"} }}
+		w := doRequest(t, New(testOptions(f)), "t-publisher", "POST /v1/events", oneEvent, "Content-Type", events.ContentType)
 		if p := wantProblem(t, w, status, code); p.Detail != "the store takes no more" {
 			t.Errorf("%+v", p)
 		}
@@ -155,13 +155,12 @@ func TestAPublisherIsToldWhyAnEventIsNotStored(t *testing.T) {
 	}
 }
 
-// fuzz the parser through HTTP: whatever is sent, the answer is one of those
-// that are documented.
+// FuzzWebhook checks that any request gets one of the documented statuses.
 func FuzzWebhook(f *testing.F) {
 	f.Add(oneEvent, events.ContentType)
-	f.Add("["+oneEvent+"]", batchType)
+	f.Add("["+oneEvent+"]", batchMediaType)
 	f.Add("x", "text/plain")
-	h := New(options(&fake{}))
+	h := New(testOptions(&fakeService{}))
 	f.Fuzz(func(t *testing.T, body, media string) {
 		r := httptest.NewRequest("POST", "/v1/events", strings.NewReader(body))
 		r.Header.Set("Authorization", "Bearer t-publisher")

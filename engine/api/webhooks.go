@@ -14,103 +14,104 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Webhooks take what services send to connections; the engine's do.
+// Webhooks receives the webhooks that external services send to connections. The
+// engine implements it.
 type Webhooks interface {
-	// Admit says how many bytes the body of a request may have, or why it need not be
-	// read.
-	Admit(connection string, header http.Header) (most int64, err error)
-	// Take takes a request. The result is answered as JSON, and nil as an empty body.
+	// Admit returns the size limit for a request's body, or an error if the request is
+	// rejected without reading it.
+	Admit(connection string, header http.Header) (limit int64, err error)
+	// Take handles a request. The result is sent as JSON; nil means an empty body.
 	Take(ctx context.Context, connection string, r Webhook) (result any, err error)
 }
 
-// Webhook is a request of a service.
+// Webhook is a request from an external service.
 type Webhook struct {
 	Header http.Header
 	Query  url.Values
 	Body   []byte
 }
 
-// Accepted answers a webhook with how many events were stored.
+// Accepted returns the response that reports n stored events.
 func Accepted(n int) any { return accepted{n} }
 
-// webhookRoute is a request that proves with a signature who sends it. Its last
-// part names a connection.
+// webhookRoute receives the webhooks of a connection. It is authenticated by a
+// signature.
 const webhookRoute = "POST /v1/webhooks/{connection}"
 
-// Bodies of more than small bytes take turns: nobody is known before the whole body
-// is read, and forges send up to 25 MB.
+// Concurrent large webhooks are limited, because the sender is not authenticated
+// until the whole body is read, and Git providers send up to 25 MB.
 const (
-	small       = 1 << 20
-	largeAtOnce = 4
+	largeWebhookThreshold      = 1 << 20
+	maxConcurrentLargeWebhooks = 4
 )
 
-func (s *server) connectionHook(w http.ResponseWriter, r *http.Request) {
-	result, err := s.takeHook(w, r)
+func (s *server) serveConnectionWebhook(w http.ResponseWriter, r *http.Request) {
+	result, err := s.dispatchWebhook(w, r)
 	if err != nil {
-		fail(w, r, s.hookProblem(r, err))
+		writeError(w, r, s.webhookProblem(r, err))
 		return
 	}
 	if result == nil {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(w).Encode(result) // the client is gone if this fails
+	json.NewEncoder(w).Encode(result) // fails only if the client disconnected
 }
 
-func (s *server) takeHook(w http.ResponseWriter, r *http.Request) (any, error) {
+func (s *server) dispatchWebhook(w http.ResponseWriter, r *http.Request) (any, error) {
 	name := r.PathValue("connection")
 	if s.o.Webhooks == nil {
 		return nil, newProblem(http.StatusNotFound, events.CodeNotFound, "this server has no connections")
 	}
-	most, err := s.o.Webhooks.Admit(name, r.Header)
+	limit, err := s.o.Webhooks.Admit(name, r.Header)
 	if err != nil {
 		return nil, err
 	}
-	if r.ContentLength > most {
-		return nil, tooLong(most)
+	if r.ContentLength > limit {
+		return nil, bodyTooLarge(limit)
 	}
-	if r.ContentLength < 0 || r.ContentLength > small {
+	if r.ContentLength < 0 || r.ContentLength > largeWebhookThreshold {
 		select {
-		case s.large <- struct{}{}:
-			defer func() { <-s.large }()
+		case s.largeWebhookSlots <- struct{}{}:
+			defer func() { <-s.largeWebhookSlots }()
 		case <-time.After(readTimeout / 2):
-			return nil, newProblem(http.StatusServiceUnavailable, codeBusy, "too many large requests at once").retry(retryBusy)
+			return nil, newProblem(http.StatusServiceUnavailable, codeBusy, "too many large requests at once").withRetryAfter(retryAfterBusy)
 		}
 	}
-	body, err := readAll(w, r, most)
+	body, err := readLimitedBody(w, r, limit)
 	if err != nil {
 		return nil, err
 	}
 	return s.o.Webhooks.Take(r.Context(), name, Webhook{r.Header, r.URL.Query(), body})
 }
 
-// hookProblem is the problem of a request that was not taken. Whatever may pass is
-// 503, upon which some services repeat the request.
-func (s *server) hookProblem(r *http.Request, err error) error {
+// webhookProblem converts the error from a webhook to a problem. Transient errors
+// get 503, which makes some services retry.
+func (s *server) webhookProblem(r *http.Request, err error) error {
 	if p, ok := errors.AsType[*problem](err); ok {
 		return p
 	}
-	told, ok := errors.AsType[interface {
+	coded, ok := errors.AsType[interface {
 		error
 		Code() string
 	}](err)
-	if !ok || told.Code() == events.CodeFull {
+	if !ok || coded.Code() == events.CodeFull {
 		s.o.Log.Error("could not store an event from a webhook", "connection", r.PathValue("connection"), "error", err, "request", requestID(r.Context()))
-		return newProblem(http.StatusServiceUnavailable, codeBusy, "the event was not stored; send it again: "+err.Error()).retry(retryFull)
+		return newProblem(http.StatusServiceUnavailable, codeBusy, "the event was not stored; send it again: "+err.Error()).withRetryAfter(retryAfterFull)
 	}
-	if told.Code() == events.CodeInvalid {
-		return invalid("%v", err)
+	if coded.Code() == events.CodeInvalid {
+		return badRequestf("%v", err)
 	}
-	p := refused(told.Code(), told.Error())
+	p := problemForCode(coded.Code(), coded.Error())
 	if p.Status == http.StatusUnauthorized {
-		p.with("WWW-Authenticate", "Signature")
+		p.withHeader("WWW-Authenticate", "Signature")
 	}
 	return p
 }
 
-// webhookOperation describes it.
+// webhookOperation describes webhookRoute.
 func webhookOperation(schemas huma.Registry) *huma.Operation {
-	op := describe(schemas, "receive-webhook", webhookRoute, "Take a webhook of a forge",
+	op := newOpenAPIOperation(schemas, "receive-webhook", webhookRoute, "Take a webhook of a forge",
 		"What a forge or another service sends to its connection. Pushes, merges, tags, releases, comments and finished CI runs become events, once for each delivery. It takes no token but the signature of the service, with the secret of the connection. 503 asks for a repetition.", 404)
 	op.Security = []map[string][]string{{}}
 	op.Parameters = []*huma.Param{

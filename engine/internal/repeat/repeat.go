@@ -1,4 +1,4 @@
-// Package repeat does things again and again until a context ends.
+// Package repeat runs functions periodically until a context is done.
 package repeat
 
 import (
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Pause waits, and reports whether ctx goes on.
+// Pause sleeps for d or until ctx is done, and reports whether ctx is still active.
 func Pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -15,12 +15,12 @@ func Pause(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// Every calls do at once, and again after each pause, until ctx ends. failed gets
-// the errors of do.
-func Every(ctx context.Context, pause time.Duration, do func(context.Context) error, failed func(error)) {
-	for again := true; again; again = Pause(ctx, pause) {
+// Every calls do immediately and again after each interval, until ctx is done. It
+// passes errors from do to onError.
+func Every(ctx context.Context, interval time.Duration, do func(context.Context) error, onError func(error)) {
+	for again := true; again; again = Pause(ctx, interval) {
 		if err := do(ctx); err != nil && ctx.Err() == nil {
-			failed(err)
+			onError(err)
 		}
 	}
 }

@@ -13,44 +13,45 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// access says who may do what, and by which line.
-func (s *Service) access(ctx context.Context, who Principal, req events.AskAccess) (*events.Access, error) {
-	asks := req.Action != "" || len(req.Actions) > 0
-	if !asks && req.Thing != "" {
-		return nil, refuse(events.CodeInvalid, "name the action that you ask about for %s", req.Thing)
+// queryAccess lists permissions, or reports whether a user may do an action and
+// which permission decides it.
+func (s *Service) queryAccess(ctx context.Context, who Principal, req events.AskAccess) (*events.Access, error) {
+	hasAction := req.Action != "" || len(req.Actions) > 0
+	if !hasAction && req.Thing != "" {
+		return nil, requestErrorf(events.CodeInvalid, "name the action that you ask about for %s", req.Thing)
 	}
-	if asks && req.Who == "" {
+	if hasAction && req.Who == "" {
 		req.Who = who.Name
 	}
 	if req.Who != who.Name {
-		if err := s.may(who, workflows.ActRunRead, workflows.Resource{}); err != nil {
+		if err := s.requirePermission(who, workflows.ActRunRead, workflows.Resource{}); err != nil {
 			return nil, err
 		}
 	}
 	if req.Wide {
-		return s.wide(ctx)
+		return s.listBroadPermissions(ctx)
 	}
-	m := s.current()
+	m := s.currentAccess()
 	if len(req.Actions) == 0 || !req.At.IsZero() {
 		var err error
-		if m, err = s.standing(ctx, req.At); err != nil {
+		if m, err = s.accessAt(ctx, req.At); err != nil {
 			return nil, err
 		}
 	}
 	cat := m.cat
 	credential := slices.ContainsFunc(m.credentials, func(p events.Principal) bool { return p.Name == req.Who })
 	if known, hint := cat.Knows(req.Who); req.Who != "" && !known && !credential && !workflows.IsSource(req.Who) {
-		return nil, refuse(events.CodeNotFound, "neither a credential nor a role names %s; %s", req.Who, hint)
+		return nil, requestErrorf(events.CodeNotFound, "neither a credential nor a role names %s; %s", req.Who, hint)
 	}
-	if !asks {
-		return &events.Access{Definitions: cat.Digest, Grants: append(m.byCredentials(req.Who), m.dated(cat.GrantsOf(req.Who))...)}, nil
+	if !hasAction {
+		return &events.Access{Definitions: cat.Digest, Grants: append(m.credentialGrants(req.Who), m.withGrantTimes(cat.GrantsOf(req.Who))...)}, nil
 	}
 	if len(req.Actions) == 0 {
-		return s.allowed(m, who, req)
+		return s.checkAction(m, who, req)
 	}
 	out := &events.Access{Definitions: cat.Digest, Cannot: map[string]string{}}
 	for _, req.Action = range req.Actions {
-		a, err := s.allowed(m, who, req)
+		a, err := s.checkAction(m, who, req)
 		if err != nil {
 			return nil, err
 		}
@@ -61,24 +62,25 @@ func (s *Service) access(ctx context.Context, who Principal, req events.AskAcces
 	return out, nil
 }
 
-// allowed says whether somebody may do an action, and by which line.
-func (s *Service) allowed(m *standing, who Principal, req events.AskAccess) (*events.Access, error) {
+// checkAction reports whether a user may do an action, and which permission decides
+// it.
+func (s *Service) checkAction(m *accessSnapshot, who Principal, req events.AskAccess) (*events.Access, error) {
 	cat := m.cat
 	thing, err := cat.Thing(req.Action, req.Thing)
 	if err != nil {
-		return nil, refuse(events.CodeInvalid, "%v", err)
+		return nil, requestErrorf(events.CodeInvalid, "%v", err)
 	}
-	about := personIn(m.credentials, req.Who)
+	about := findPrincipal(m.credentials, req.Who)
 	if req.Who == who.Name {
 		about.Groups = who.Groups
 	}
-	q := workflows.Question{Who: req.Who, Roles: s.roles(about, cat), Action: req.Action, On: thing, Source: workflows.IsSource(req.Who), Widely: m.owner == ""}
+	q := workflows.Question{Who: req.Who, Roles: s.principalRoles(about, cat), Action: req.Action, On: thing, Source: workflows.IsSource(req.Who), Widely: m.owner == ""}
 	if q.Source && req.Who == m.owner {
 		return &events.Access{Definitions: cat.Digest, Allowed: new(true), Why: req.Who + " owns this installation, and may bring everything"}, nil
 	}
 	out := cat.Answer(q)
-	out.Grants = m.dated(out.Grants)
-	for _, g := range m.byCredentials(req.Who) {
+	out.Grants = m.withGrantTimes(out.Grants)
+	for _, g := range m.credentialGrants(req.Who) {
 		if !*out.Allowed && slices.Contains(g.May, req.Action) {
 			*out.Allowed, out.Why, out.Grants = true, fmt.Sprintf("the credential of %s gives %s for %s", g.Who, req.Action, g.For), []events.Grant{g}
 		}
@@ -86,8 +88,8 @@ func (s *Service) allowed(m *standing, who Principal, req events.AskAccess) (*ev
 	return out, nil
 }
 
-// byCredentials lists what credentials give by themselves.
-func (m *standing) byCredentials(who string) (list []events.Grant) {
+// credentialGrants returns the grants that come from credentials instead of roles.
+func (m *accessSnapshot) credentialGrants(who string) (list []events.Grant) {
 	for _, p := range m.credentials {
 		if !p.ExpiresAt.IsZero() && !p.ExpiresAt.After(m.at) {
 			continue
@@ -110,32 +112,34 @@ func (m *standing) byCredentials(who string) (list []events.Grant) {
 	return list
 }
 
-// question asks whether a principal may do an action on a resource.
-func (s *Service) question(who Principal, cat *workflows.Catalog, action string, r workflows.Resource) workflows.Question {
-	return workflows.Question{Who: who.Name, Roles: s.roles(who, cat), Action: action, On: r, Widely: s.o.Definitions.Owner() == ""}
+// newPermissionQuery returns the query for whether a principal may do an action on a
+// resource.
+func (s *Service) newPermissionQuery(who Principal, cat *workflows.Catalog, action string, r workflows.Resource) workflows.Question {
+	return workflows.Question{Who: who.Name, Roles: s.principalRoles(who, cat), Action: action, On: r, Widely: s.o.Definitions.Owner() == ""}
 }
 
-// whyNot says why a principal may not do an action on a resource, and who may.
-// Somebody without any permission is not told of others.
-func (s *Service) whyNot(who Principal, action string, r workflows.Resource) string {
+// denialReason explains why a principal may not do an action on a resource, and who
+// may. A user without any permission does not learn about other users.
+func (s *Service) denialReason(who Principal, action string, r workflows.Resource) string {
 	cat := s.o.Definitions.Current()
-	a := cat.Explain(s.question(who, cat, action, r))
+	a := cat.Explain(s.newPermissionQuery(who, cat, action, r))
 	if len(cat.GrantsOf(who.Name)) == 0 {
 		return a.Why
 	}
 	return a.String()
 }
 
-// commanded are the actions that commands take, by the kind of their input.
-var commanded = map[string]string{record.InStart: workflows.ActRunStart, record.InDecide: workflows.ActRunApprove, record.InCancel: workflows.ActRunCancel,
+// actionByInputKind maps each kind of command to the action that it requires.
+var actionByInputKind = map[string]string{record.InStart: workflows.ActRunStart, record.InDecide: workflows.ActRunApprove, record.InCancel: workflows.ActRunCancel,
 	record.InPause: workflows.ActRunPause, record.InResume: workflows.ActRunPause, record.InRetry: workflows.ActRunRetry,
 	record.InEnvHold: workflows.ActEnvHold, record.InEnvUnhold: workflows.ActEnvHold, record.InEnvFree: workflows.ActEnvFree,
 	record.InFlagOff: workflows.ActEnvHold, record.InFlagOn: workflows.ActEnvHold}
 
-// explained adds to the refusal of a command which line decides and who may. The
-// record does not have that: lines move, and it must stay true.
-func (s *Service) explained(ctx context.Context, who Principal, id string, in record.Input, reason string) string {
-	action, r := commanded[in.Kind], workflows.EnvironmentOf(id)
+// explainDenial returns the reason for a denied command, including the deciding
+// permission and who may do it. The record omits these details, because they change
+// with the definitions.
+func (s *Service) explainDenial(ctx context.Context, who Principal, id string, in record.Input, reason string) string {
+	action, r := actionByInputKind[in.Kind], workflows.EnvironmentOf(id)
 	if in.Decide != nil && in.Decide.Decision == events.NameAuthors {
 		action = workflows.ActRunAuthors
 	}
@@ -143,51 +147,52 @@ func (s *Service) explained(ctx context.Context, who Principal, id string, in re
 		action = workflows.ActRunRetry
 	}
 	if strings.HasPrefix(action, "run.") {
-		w := s.o.Definitions.Current().Workflows[s.workflowOf(ctx, id, in)]
+		w := s.o.Definitions.Current().Workflows[s.commandWorkflow(ctx, id, in)]
 		if w == nil {
 			return reason
 		}
 		r = workflows.RunOf(w)
 	}
 	cat := s.o.Definitions.Current()
-	if action == "" || cat.Explain(s.question(who, cat, action, r)).Allowed { // there is another reason
+	if action == "" || cat.Explain(s.newPermissionQuery(who, cat, action, r)).Allowed { // denied for another reason
 		return reason
 	}
 	what, _, _ := strings.Cut(reason, ": ")
-	return what + ": " + s.whyNot(who, action, r)
+	return what + ": " + s.denialReason(who, action, r)
 }
 
-func (s *Service) workflowOf(ctx context.Context, id string, in record.Input) string {
+func (s *Service) commandWorkflow(ctx context.Context, id string, in record.Input) string {
 	if in.Start != nil {
 		return in.Start.Workflow
 	}
-	line, err := s.run(ctx, id)
+	line, err := s.resolveRun(ctx, id)
 	if err != nil {
 		return ""
 	}
 	return line.Workflow
 }
 
-// permits reports whether a principal may do an action on a resource. Where the
-// installation has no owner, lines reach as far as they did before there were any.
-func (s *Service) permits(who Principal, action string, r workflows.Resource) bool {
+// hasPermission reports whether a principal may do an action on a resource. In an
+// installation without an owner, permissions keep their broad legacy scope.
+func (s *Service) hasPermission(who Principal, action string, r workflows.Resource) bool {
 	cat := s.o.Definitions.Current()
 	if s.o.Definitions.Owner() == "" {
-		return cat.PermitsWidely(s.roles(who, cat), action, r)
+		return cat.PermitsWidely(s.principalRoles(who, cat), action, r)
 	}
-	return cat.Permits(s.roles(who, cat), action, r)
+	return cat.Permits(s.principalRoles(who, cat), action, r)
 }
 
-// may refuses unless the principal may do an action on a resource.
-func (s *Service) may(who Principal, action string, r workflows.Resource) error {
-	if s.permits(who, action, r) {
+// requirePermission returns an error unless the principal may do an action on a
+// resource.
+func (s *Service) requirePermission(who Principal, action string, r workflows.Resource) error {
+	if s.hasPermission(who, action, r) {
 		return nil
 	}
-	return refuse(events.CodeDenied, "%s may not do this: %s", who.Name, s.whyNot(who, action, r))
+	return requestErrorf(events.CodeDenied, "%s may not do this: %s", who.Name, s.denialReason(who, action, r))
 }
 
-// roles are those that a principal holds.
-func (s *Service) roles(who Principal, cat *workflows.Catalog) []string {
+// principalRoles returns the roles that a principal holds.
+func (s *Service) principalRoles(who Principal, cat *workflows.Catalog) []string {
 	roles := cat.RolesOf(who.Name, who.Groups...)
 	if who.Kind == "admin" {
 		roles = append(roles, workflows.AdministratorR)
@@ -195,21 +200,20 @@ func (s *Service) roles(who Principal, cat *workflows.Catalog) []string {
 	return roles
 }
 
-// me says who asks, as the server knows them. Everybody may know that, also who
-// may do nothing.
-func (s *Service) me(_ context.Context, who Principal, _ none) (*events.Me, error) {
+// getCurrentUser describes the caller. It requires no permission.
+func (s *Service) getCurrentUser(_ context.Context, who Principal, _ emptyRequest) (*events.Me, error) {
 	cat := s.o.Definitions.Current()
-	now := standing{at: s.Now(), credentials: s.o.Broker.ListPrincipals()}
+	now := accessSnapshot{at: s.Now(), credentials: s.o.Broker.ListPrincipals()}
 	now.credentials = slices.DeleteFunc(now.credentials, func(p events.Principal) bool { return p.Kind != who.Kind || p.Name != who.Name })
-	out := events.Me{Name: cat.Person(who.Name), Credential: who.Name, Kind: who.Kind, Groups: who.Groups, Grants: now.byCredentials(who.Name)}
-	out.Roles = append([]string{}, s.roles(who, cat)...)
+	out := events.Me{Name: cat.Person(who.Name), Credential: who.Name, Kind: who.Kind, Groups: who.Groups, Grants: now.credentialGrants(who.Name)}
+	out.Roles = append([]string{}, s.principalRoles(who, cat)...)
 	for _, g := range cat.Grants() {
 		if g.Kind == events.GrantPerson && g.Who == out.Name || g.Kind == events.GrantGroup && slices.Contains(who.Groups, g.Who) {
 			out.Grants = append(out.Grants, g)
 		}
 	}
 	for _, p := range now.credentials {
-		out.ExpiresAt = moment(p.ExpiresAt)
+		out.ExpiresAt = optionalTime(p.ExpiresAt)
 	}
 	return &out, nil
 }

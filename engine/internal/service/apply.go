@@ -18,25 +18,25 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func (s *Service) apply(ctx context.Context, who Principal, req events.Apply) (*events.Applied, error) {
-	if err := s.mayApply(who); err != nil {
+func (s *Service) applyDefinitions(ctx context.Context, who Principal, req events.Apply) (*events.Applied, error) {
+	if err := s.checkMayApply(who); err != nil {
 		return nil, err
 	}
 	if strings.ContainsFunc(req.Source, unicode.IsControl) {
-		return nil, refuse(events.CodeInvalid, "the name of a source has no control characters")
+		return nil, requestErrorf(events.CodeInvalid, "the name of a source has no control characters")
 	}
-	source := appliedAs(req.Source)
+	source := appliedSourceName(req.Source)
 	if s.o.Definitions.Holds(source) {
-		return nil, refuse(events.CodeInvalid, "the server watches %s itself: change what is there", source)
+		return nil, requestErrorf(events.CodeInvalid, "the server watches %s itself: change what is there", source)
 	}
 	files := make([]parse.File, len(req.Files))
 	for i, f := range req.Files {
 		files[i] = parse.File{Name: f.Name, Content: []byte(f.Content), Author: who.Name}
 	}
-	return s.repeats.do(ctx, who.Name, req, func(ctx context.Context) (*events.Applied, error) {
-		person := &definitions.Person{Name: who.Name, Roles: func(c *workflows.Catalog) []string { return s.roles(who, c) }}
+	return s.applyCalls.do(ctx, who.Name, req, func(ctx context.Context) (*events.Applied, error) {
+		person := &definitions.Person{Name: who.Name, Roles: func(c *workflows.Catalog) []string { return s.principalRoles(who, c) }}
 		applied, err := s.Apply(ctx, Delivery{By: who.Name, Change: definitions.Change{Source: source, Files: files, Person: person,
-			Prune: req.Prune, DryRun: req.DryRun, NoWeaker: req.NoWeaker, Warn: s.unserved}})
+			Prune: req.Prune, DryRun: req.DryRun, NoWeaker: req.NoWeaker, Warn: s.unservedTaskWarnings}})
 		if err == nil {
 			applied.Wide = s.o.Definitions.Wide()
 		}
@@ -44,10 +44,10 @@ func (s *Service) apply(ctx context.Context, who Principal, req events.Apply) (*
 	})
 }
 
-// appliedAs is the source of what is applied under a name. One that a list of
-// definitions shows means itself: what came from a source that the server does
-// not have any more can be removed.
-func appliedAs(name string) string {
+// appliedSourceName returns the source under which manually applied definitions are
+// stored. A full source name is kept as is, so that users can remove definitions
+// from a source that the server no longer watches.
+func appliedSourceName(name string) string {
 	switch {
 	case name == "":
 		return "apply"
@@ -57,34 +57,36 @@ func appliedAs(name string) string {
 	return "apply:" + name
 }
 
-// Delivery is a change of definitions with who brought it.
+// Delivery is a change of definitions together with its origin.
 type Delivery struct {
 	By             string // a user, or the source that the engine watches
 	Commit, Author string // of the newest commit of a Git repository
-	// Tell is asked whether problems are told; nil always tells them.
+	// Tell reports whether to publish an event for these problems. If it is nil, they
+	// are always published.
 	Tell func(problems []string) bool
 	definitions.Change
 }
 
-// Apply puts definitions in force and tells so.
+// Apply activates definitions and publishes the corresponding events.
 func (s *Service) Apply(ctx context.Context, d Delivery) (*events.Applied, error) {
-	known := s.o.Definitions.Current().Known // as what is removed was known
+	known := s.o.Definitions.Current().Known // resolve the names of removed definitions with the catalog from before the change
 	applied, err := s.o.Definitions.Apply(ctx, d.Change)
 	if err == nil {
-		err = s.warnOfLeft(applied, known)
-		for _, text := range append(s.runsLeft(applied.Definitions, known), s.usersLeft(applied.Definitions)...) {
+		err = s.warnOrphanedDeployments(applied, known)
+		for _, text := range append(s.removedEnvironmentWarnings(applied.Definitions, known), s.flagChangeWarnings(applied.Definitions)...) {
 			applied.Meaning = append(applied.Meaning, events.Meaning{Text: text})
 		}
 	}
 	if err != nil || d.DryRun {
-		return applied, s.stored("the definitions that were in force still are", err)
+		return applied, s.wrapStoreFull("the definitions that were in force still are", err)
 	}
-	s.enforced(ctx, d, applied)
+	s.afterApply(ctx, d, applied)
 	return applied, nil
 }
 
-// enforced carries on when a change is in force, and tells what it was.
-func (s *Service) enforced(ctx context.Context, d Delivery, applied *events.Applied) {
+// afterApply propagates an applied change, writes it to the audit log and publishes
+// its events.
+func (s *Service) afterApply(ctx context.Context, d Delivery, applied *events.Applied) {
 	var changed, removed []string
 	for _, def := range applied.Definitions {
 		line := fmt.Sprintf("%s/%s %s", def.Kind, def.Name, def.Digest)
@@ -100,33 +102,33 @@ func (s *Service) enforced(ctx context.Context, d Delivery, applied *events.Appl
 			s.o.Log.Error("could not update the consumers of task kinds or the schedules", "error", err)
 		}
 	}
-	changed, removed = fitting(changed), fitting(removed)
+	changed, removed = truncateForEvent(changed), truncateForEvent(removed)
 	if len(changed)+len(removed) > 0 {
-		s.noteDone(ctx, Principal{Name: d.By}, events.VerbApply, brought{d.Source, d.Commit, d.Author, changed, removed, weaker(applied), s.o.Definitions.Current().Digest})
+		s.auditAction(ctx, Principal{Name: d.By}, events.VerbApply, applyNote{d.Source, d.Commit, d.Author, changed, removed, weakenedControls(applied), s.o.Definitions.Current().Digest})
 	}
 	h := events.Happening{By: d.By, Commit: d.Commit, Author: d.Author}
 	if len(changed) > 0 {
-		h.Definitions, h.Warnings = changed, weaker(applied)
+		h.Definitions, h.Warnings = changed, weakenedControls(applied)
 		s.Emit(events.DefinitionApplied, h)
 	}
 	if len(removed) > 0 {
 		h.Definitions = removed
 		if len(changed) > 0 {
-			h.Warnings = nil // they are told already
+			h.Warnings = nil // already in the previous event
 		} else {
-			h.Warnings = weaker(applied)
+			h.Warnings = weakenedControls(applied)
 		}
 		s.Emit(events.DefinitionRemoved, h)
 	}
 	if problems := Serious(applied); len(problems) > 0 && (d.Tell == nil || d.Tell(problems)) {
-		h.Definitions, h.Warnings, h.Reasons = nil, nil, fitting(problems)
+		h.Definitions, h.Warnings, h.Reasons = nil, nil, truncateForEvent(problems)
 		s.Emit(events.DefinitionRefused, h)
 	}
 }
 
-// warnOfLeft warns of environments that lose their definition while something
-// is deployed there: it runs on.
-func (s *Service) warnOfLeft(a *events.Applied, known func(string) string) error {
+// warnOrphanedDeployments warns about removed environments that still have a
+// deployment, which keeps running.
+func (s *Service) warnOrphanedDeployments(a *events.Applied, known func(string) string) error {
 	for _, def := range a.Definitions {
 		e := s.o.Index.Environment(known(def.Name))
 		if def.Kind != "Environment" || def.Change != "removed" || e == nil || e.Deployed == nil || e.Deployed.Artifact == "" {
@@ -144,17 +146,17 @@ func (s *Service) warnOfLeft(a *events.Applied, known func(string) string) error
 	return nil
 }
 
-// weaker says what a change weakens.
-func weaker(a *events.Applied) (lines []string) {
+// weakenedControls describes the controls that a change weakens.
+func weakenedControls(a *events.Applied) (lines []string) {
 	for _, m := range a.Meaning {
 		if m.Weaker {
 			lines = append(lines, m.Text)
 		}
 	}
-	return fitting(lines)
+	return truncateForEvent(lines)
 }
 
-// Serious gives the problems that are no warnings, one line each.
+// Serious returns the problems that are errors and not warnings, one per line.
 func Serious(a *events.Applied) (lines []string) {
 	for _, p := range a.Problems {
 		var prob workflows.Problem
@@ -165,28 +167,31 @@ func Serious(a *events.Applied) (lines []string) {
 	return lines
 }
 
-// mostReasons is how many bytes of one list an event holds at most.
-const mostReasons = 160 << 10
+// maxEventListBytes is the size limit for one list in an event.
+const maxEventListBytes = 160 << 10
 
-// fitting gives lines that fit into an event, and how many do not.
-func fitting(lines []string) []string {
+// truncateForEvent returns the lines that fit into an event, followed by the count
+// of the omitted ones.
+func truncateForEvent(lines []string) []string {
 	size := 0
 	for i, line := range lines {
-		if size += len(line); size > mostReasons {
+		if size += len(line); size > maxEventListBytes {
 			return append(slices.Clone(lines[:i]), fmt.Sprintf("and %d more", len(lines)-i))
 		}
 	}
 	return lines
 }
 
-// Emit sends an event about definitions, which stands in no record.
+// Emit publishes an event that is not part of any record, such as one about
+// definitions.
 func (s *Service) Emit(typ string, h events.Happening) {
 	s.o.Tell("/penstock/definitions", typ, s.Now(), h)
 }
 
-// definitions lists those that the principal may read, and all environments.
-func (s *Service) definitions(_ context.Context, who Principal, _ none) (*events.Definitions, error) {
-	list, r := s.o.Definitions.List(), s.reader(who)
+// listDefinitions returns the definitions that the principal may read, and all
+// environments.
+func (s *Service) listDefinitions(_ context.Context, who Principal, _ emptyRequest) (*events.Definitions, error) {
+	list, r := s.o.Definitions.List(), s.readAccess(who)
 	if s.o.Definitions.Owner() != "" {
 		list.Definitions = slices.DeleteFunc(list.Definitions, func(d events.Definition) bool {
 			return d.Kind != workflows.KindEnvironment && !r.Document(d.Kind, d.Name)
@@ -195,19 +200,20 @@ func (s *Service) definitions(_ context.Context, who Principal, _ none) (*events
 	return &list, nil
 }
 
-// texts gives definitions as they were written, those that the principal may read.
-func (s *Service) texts(ctx context.Context, who Principal, req events.ReadDefinitions) (*events.DefinitionPage, error) {
+// readDefinitionSources returns the source text of the definitions that the
+// principal may read.
+func (s *Service) readDefinitionSources(ctx context.Context, who Principal, req events.ReadDefinitions) (*events.DefinitionPage, error) {
 	page, err := s.o.Definitions.Read(ctx, req, int(min(1<<20, s.o.Broker.Engine.MaxPayload()/4)))
 	if errors.Is(err, jetstream.ErrKeyNotFound) || errors.Is(err, jetstream.ErrInvalidKey) {
-		return nil, refuse(events.CodeNotFound, "there are no definitions %s", cmp.Or(req.Digest, req.Catalog))
+		return nil, requestErrorf(events.CodeNotFound, "there are no definitions %s", cmp.Or(req.Digest, req.Catalog))
 	}
 	if err != nil || s.o.Definitions.Owner() == "" {
 		return &page, err
 	}
 	all := page.Documents
-	if page.Documents = shown(s.reader(who), all); req.Digest != "" && len(page.Documents) == 0 {
-		kind, name := identified(all[0])
-		return nil, s.unread(who, kind, name, "the definition "+req.Digest)
+	if page.Documents = filterReadableDocuments(s.readAccess(who), all); req.Digest != "" && len(page.Documents) == 0 {
+		kind, name := documentKindAndName(all[0])
+		return nil, s.readDeniedError(who, kind, name, "the definition "+req.Digest)
 	}
 	return &page, nil
 }

@@ -13,40 +13,41 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// artifact gives a part of what a task stored.
-func (s *Service) artifact(ctx context.Context, who Principal, req events.ReadArtifact) (*events.ArtifactPart, error) {
-	if err := s.mayReadArtifact(ctx, who, req.Digest); err != nil {
+// readArtifact returns one part of a stored artifact.
+func (s *Service) readArtifact(ctx context.Context, who Principal, req events.ReadArtifact) (*events.ArtifactPart, error) {
+	if err := s.checkMayReadArtifact(ctx, who, req.Digest); err != nil {
 		return nil, err
 	}
 	part, err := s.artifacts.Part(ctx, req.Digest, req.After)
 	if errors.Is(err, bus.ErrNoArtifact) {
-		return nil, refuse(events.CodeNotFound, "%v", err)
+		return nil, requestErrorf(events.CodeNotFound, "%v", err)
 	}
 	if err != nil {
-		return nil, refuse(events.CodeInvalid, "%v", err)
+		return nil, requestErrorf(events.CodeInvalid, "%v", err)
 	}
 	return part, nil
 }
 
-var wholeDigest = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
+var fullDigestPattern = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
 
-// errFound ends a search.
+// errFound stops a scan at the first match.
 var errFound = errors.New("found")
 
-// mayReadArtifact refuses an artifact that no run has which the principal may read.
-// An artifact is known by its digest alone, so the runs are searched for it.
-func (s *Service) mayReadArtifact(ctx context.Context, who Principal, digest string) error {
-	r := s.reader(who)
-	if r.Everything() || !wholeDigest.MatchString(digest) { // which is no artifact
+// checkMayReadArtifact returns an error unless the artifact belongs to a run that
+// the principal may read. Artifacts are identified only by digest, so it searches
+// the runs.
+func (s *Service) checkMayReadArtifact(ctx context.Context, who Principal, digest string) error {
+	r := s.readAccess(who)
+	if r.Everything() || !fullDigestPattern.MatchString(digest) { // an invalid digest names no artifact
 		return nil
 	}
 	if s.o.Definitions.Owner() == "" {
 		if r.Run("") {
 			return nil
 		}
-		return refuse(events.CodeDenied, "%s may not read artifacts: it takes a permission on any workflow", who.Name)
+		return requestErrorf(events.CodeDenied, "%s may not read artifacts: it takes a permission on any workflow", who.Name)
 	}
-	if workflow, ok := s.usedBy.Load(digest); ok && r.Run(workflow.(string)) {
+	if workflow, ok := s.workflowByArtifact.Load(digest); ok && r.Run(workflow.(string)) {
 		return nil
 	}
 	err := s.o.Journal.LastPerSubject(ctx, []string{"penstock.log.*." + record.Run + ".>"}, func(e journal.Entry) error {
@@ -55,7 +56,7 @@ func (s *Service) mayReadArtifact(ctx context.Context, who Principal, digest str
 		}
 		h, err := record.DecodeHead(e.Data)
 		if err == nil && r.Run(h.Workflow) {
-			s.usedBy.Store(digest, h.Workflow)
+			s.workflowByArtifact.Store(digest, h.Workflow)
 			err = errFound
 		}
 		return err
@@ -66,6 +67,6 @@ func (s *Service) mayReadArtifact(ctx context.Context, who Principal, digest str
 	case err != nil:
 		return err
 	}
-	return refuse(events.CodeDenied, "%s may not read the artifact %s: no run has it that %s may read; %s",
-		who.Name, digest, who.Name, s.whyNot(who, workflows.ActRunRead, workflows.Resource{}))
+	return requestErrorf(events.CodeDenied, "%s may not read the artifact %s: no run has it that %s may read; %s",
+		who.Name, digest, who.Name, s.denialReason(who, workflows.ActRunRead, workflows.Resource{}))
 }

@@ -12,35 +12,35 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// history gives the records of a run: from the store, and where they are not
-// kept there any more, from the audit log.
-func (s *Service) history(ctx context.Context, id string) ([]journal.Entry, error) {
+// loadRunRecords returns the records of a run from the store, or from the audit log
+// if the store no longer has them.
+func (s *Service) loadRunRecords(ctx context.Context, id string) ([]journal.Entry, error) {
 	line, _ := s.o.Index.Run(id)
 	return audit.History(ctx, s.o.Journal, s.o.Audit, record.Run, id, line.StartedAt)
 }
 
-func (s *Service) records(ctx context.Context, who Principal, req events.GetRun) (*events.Records, error) {
-	line, err := s.readable(ctx, who, req.Run)
+func (s *Service) listRunRecords(ctx context.Context, who Principal, req events.GetRun) (*events.Records, error) {
+	line, err := s.resolveReadableRun(ctx, who, req.Run)
 	if err != nil {
 		return nil, err
 	}
-	list, err := s.history(ctx, line.ID)
+	list, err := s.loadRunRecords(ctx, line.ID)
 	if err != nil {
 		return nil, err
 	}
 	return recordsPage(list, req.After, int(min(2<<20, s.o.Broker.Engine.MaxPayload()/2))), nil
 }
 
-// recordsPage gives the records behind a sequence that together have no more
-// than so many bytes, but one at least.
-func recordsPage(list []journal.Entry, after uint64, most int) *events.Records {
+// recordsPage returns the records after a sequence, up to maxBytes in total but at
+// least one.
+func recordsPage(list []journal.Entry, after uint64, maxBytes int) *events.Records {
 	out := &events.Records{Records: []events.StoredRecord{}}
 	size := 0
 	for _, e := range list {
 		if e.Seq <= after {
 			continue
 		}
-		if size += len(e.Data); size > most && len(out.Records) > 0 {
+		if size += len(e.Data); size > maxBytes && len(out.Records) > 0 {
 			out.Next = out.Records[len(out.Records)-1].Seq
 			break
 		}
@@ -49,14 +49,14 @@ func recordsPage(list []journal.Entry, after uint64, most int) *events.Records {
 	return out
 }
 
-func (s *Service) verify(ctx context.Context, who Principal, req events.GetRun) (*events.Verification, error) {
-	found, err := s.readable(ctx, who, req.Run)
+func (s *Service) verifyRun(ctx context.Context, who Principal, req events.GetRun) (*events.Verification, error) {
+	found, err := s.resolveReadableRun(ctx, who, req.Run)
 	if err != nil {
 		return nil, err
 	}
 	id := found.ID
-	line, ok := s.o.Index.Run(id) // first: the run may go on while its history is read
-	list, err := s.history(ctx, id)
+	line, ok := s.o.Index.Run(id) // look this up first, because the run may advance while its history is read
+	list, err := s.loadRunRecords(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -77,10 +77,10 @@ func (s *Service) verify(ctx context.Context, who Principal, req events.GetRun) 
 	return &v, nil
 }
 
-// longestVerification is how long a verification may take.
-const longestVerification = 12 * time.Hour
+// verificationTimeout is how long a verification may take.
+const verificationTimeout = 12 * time.Hour
 
-func report(r *audit.Report) events.AuditReport {
+func toAuditReport(r *audit.Report) events.AuditReport {
 	return events.AuditReport{Messages: r.Messages, Records: r.Records, Aggregates: r.Aggregates, Decisions: r.Decisions,
 		OK: len(r.Problems) == 0, Problems: r.Problems, Known: r.Known, OtherCore: r.OtherCore}
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestWhatEverWasInForceCanBeShown(t *testing.T) {
+func TestShowDefinition_PastVersions(t *testing.T) {
 	t.Parallel()
-	a := newAuditor(t)
+	a := newAuditFixture(t)
 	people := func(id, users, source string) (digest string) {
 		t.Helper()
 		var applied events.Applied
@@ -22,17 +22,17 @@ func TestWhatEverWasInForceCanBeShown(t *testing.T) {
 		return applied.Definitions[i].Digest
 	}
 	old := people("1", "ana", "team")
-	time.Sleep(2 * time.Millisecond) // two changes within one are at the same time
+	time.Sleep(2 * time.Millisecond) // changes within one millisecond have the same time
 	middle := time.Now().UTC()
 	other := people("2", "'ana, li'", "team")
-	people("3", "ana", "team") // as it was before
+	people("3", "ana", "team") // back to the first version
 	show := func(q events.ShowDefinition) (d events.ShownDefinition) {
 		t.Helper()
 		q.Kind, q.Name = "roles", "more"
 		a.asAdmin(events.VerbShowDefinition, q, &d)
 		return d
 	}
-	await(t, func() bool {
+	eventually(t, func() bool {
 		return len(show(events.ShowDefinition{}).Versions) == 3 && show(events.ShowDefinition{}).Since != nil
 	})
 
@@ -47,27 +47,27 @@ func TestWhatEverWasInForceCanBeShown(t *testing.T) {
 	if then := show(events.ShowDefinition{At: middle}); then.Digest != old || then.Until == nil {
 		t.Errorf("at a time: %+v", then)
 	}
-	if got := a.marta(events.VerbShowDefinition, events.ShowDefinition{Kind: "Roles", Name: "more", Digest: "ffff"}); got.Code != events.CodeNotFound {
+	if got := a.asMarta(events.VerbShowDefinition, events.ShowDefinition{Kind: "Roles", Name: "more", Digest: "ffff"}); got.Code != events.CodeNotFound {
 		t.Errorf("one that there never was: %+v", got)
 	}
-	nobody := a.as("nobody")
+	nobody := a.newUser("nobody")
 	for _, q := range []events.ShowDefinition{{Kind: "Roles", Name: "more"}, {Kind: "Workflow", Name: "release"}} {
 		if got := nobody(events.VerbShowDefinition, q); got.Code != events.CodeDenied {
 			t.Errorf("who may read nothing is shown %s: %+v", q.Kind, got)
 		}
 	}
-	if got := a.as("rea")(events.VerbShowDefinition, events.ShowDefinition{Kind: "Workflow", Name: "train"}); got.Status != events.StatusApplied {
+	if got := a.newUser("rea")(events.VerbShowDefinition, events.ShowDefinition{Kind: "Workflow", Name: "train"}); got.Status != events.StatusApplied {
 		t.Errorf("who may read its runs is not shown a workflow: %+v", got)
 	}
 }
 
-func TestWhoWeakenedARuleIsFound(t *testing.T) {
+func TestDefinitionLog_FindsWeakenedRule(t *testing.T) {
 	t.Parallel()
-	a := newAuditor(t)
+	a := newAuditFixture(t)
 	began := time.Now().UTC().Truncate(time.Millisecond)
-	weak := strings.Replace(audited, `'run.workflow == "bring" || approvals.exists(a, a.user != run.requestedBy)'`, "'true'", 1)
+	weak := strings.Replace(auditedReleaseYAML, `'run.workflow == "bring" || approvals.exists(a, a.user != run.requestedBy)'`, "'true'", 1)
 	weak = strings.Replace(weak, "require: [{name: four eyes, expression: 'true'}]", "config: {}", 1)
-	for i, text := range []string{weak, audited} {
+	for i, text := range []string{weak, auditedReleaseYAML} {
 		a.asAdmin(events.VerbApply, events.Apply{ID: fmt.Sprint("w", i), Files: []events.SourceFile{{Name: "d.yaml", Content: text}}}, nil)
 	}
 	log := func(q events.ReadDefinitionLog) (out events.DefinitionLog) {
@@ -76,7 +76,7 @@ func TestWhoWeakenedARuleIsFound(t *testing.T) {
 		return out
 	}
 	q := events.ReadDefinitionLog{Kind: "environment", Name: "place", From: began}
-	await(t, func() bool { return len(log(q).Changes) == 2 })
+	eventually(t, func() bool { return len(log(q).Changes) == 2 })
 	q.Weaker = true
 	found := log(q).Changes
 	if len(found) != 1 || found[0].By != "admin" || found[0].Source != "apply" || !found[0].Meaning[0].Weaker || !strings.Contains(found[0].Meaning[0].Text, "four eyes") {
@@ -88,21 +88,21 @@ func TestWhoWeakenedARuleIsFound(t *testing.T) {
 	if got := log(events.ReadDefinitionLog{To: found[0].Time}).Changes; len(got) != 3 {
 		t.Errorf("before that there were %d changes", len(got))
 	}
-	if got := a.as("nobody")(events.VerbAuditDefinitions, q); got.Code != events.CodeDenied {
+	if got := a.newUser("nobody")(events.VerbAuditDefinitions, q); got.Code != events.CodeDenied {
 		t.Errorf("who may read nothing is answered %+v", got)
 	}
 }
 
-func TestATemplateThatWeakensAWorkflowIsFound(t *testing.T) {
+func TestDefinitionLog_FindsWeakenedTemplate(t *testing.T) {
 	t.Parallel()
-	a := newAuditor(t)
+	a := newAuditFixture(t)
 	const workflow = "apiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: short}\nspec: {extends: base}\n"
 	for i, state := range []string{"ask: {approval: {rule: 'size(approvals) > 0', expires: 1h}, next: done, onFail: done}", "ask: {wait: {for: 1s}, next: done}"} {
 		template := "apiVersion: penstock/v1\nkind: WorkflowTemplate\nmetadata: {name: base}\nspec: {initial: ask, states: {" + state + ", done: {final: succeeded}}}\n"
 		a.asAdmin(events.VerbApply, events.Apply{ID: fmt.Sprint("t", i), Files: []events.SourceFile{{Name: "base.yaml", Content: template}, {Name: "short.yaml", Content: workflow}}}, nil)
 	}
 	var found events.DefinitionLog
-	await(t, func() bool {
+	eventually(t, func() bool {
 		a.asAdmin(events.VerbAuditDefinitions, events.ReadDefinitionLog{Kind: "WorkflowTemplate", Name: "base", Weaker: true}, &found)
 		return len(found.Changes) == 1
 	})

@@ -16,25 +16,25 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// An archive of evidence is put together in memory, so there are bounds.
+// Limits on an evidence archive, which is built in memory.
 const (
-	exportedRuns    = 200      // a run and those that it has started
-	exportedReports = 64 << 20 // bytes of reports; what is beyond is named only
+	maxExportedRuns        = 200      // a run and its descendants
+	maxExportedReportBytes = 64 << 20 // further reports are only listed by digest
 )
 
-// export makes an archive of evidence of a run and stores it as an artifact,
-// which the caller fetches by its digest. It holds definitions and roles, so it
-// takes the permission to read everything.
-func (s *Service) export(ctx context.Context, who Principal, req events.ExportRun) (*events.Exported, error) {
-	line, err := s.run(ctx, req.Run)
+// exportRun builds an evidence archive for a run and stores it as an artifact, which
+// the caller fetches by digest. The archive contains definitions and roles, so this
+// requires permission to read everything.
+func (s *Service) exportRun(ctx context.Context, who Principal, req events.ExportRun) (*events.Exported, error) {
+	line, err := s.resolveRun(ctx, req.Run)
 	if err != nil {
 		return nil, err
 	}
 	info := s.o.Info(ctx)
-	x := &exporter{s: s, ctx: ctx, used: map[string]map[string]bool{}, told: map[string]bool{}, reports: map[string]bool{}, e: evidence.Evidence{
+	x := &exporter{s: s, ctx: ctx, workflowsByCatalog: map[string]map[string]bool{}, notifiedChannels: map[string]bool{}, reports: map[string]bool{}, e: evidence.Evidence{
 		Manifest: evidence.Manifest{Run: line.ID, Installation: s.o.Definitions.Installation(), Version: info.Version, At: s.Now().UTC(), By: who.Name},
 		Records:  map[string][][]byte{}, Catalogs: map[string][]events.DefinitionText{}, Reports: map[string][]byte{}}}
-	if err := errors.Join(x.runs(line.ID), x.definitions(), x.fetch()); err != nil {
+	if err := errors.Join(x.collectRuns(line.ID), x.collectDefinitions(), x.fetchReports()); err != nil {
 		return nil, err
 	}
 	archive, err := evidence.Write(&x.e, s.o.Key)
@@ -43,23 +43,23 @@ func (s *Service) export(ctx context.Context, who Principal, req events.ExportRu
 	}
 	digest, size, err := s.artifacts.Put(ctx, "evidence of run "+line.ID, bytes.NewReader(archive))
 	if err != nil {
-		return nil, s.stored("the archive was not stored", err)
+		return nil, s.wrapStoreFull("the archive was not stored", err)
 	}
 	return &events.Exported{Run: line.ID, Digest: digest, Size: size}, nil
 }
 
-// exporter gathers what an archive holds.
+// exporter collects the contents of an evidence archive.
 type exporter struct {
-	s       *Service
-	ctx     context.Context
-	e       evidence.Evidence
-	used    map[string]map[string]bool // by the digest of definitions: workflows whose runs were decided by them
-	told    map[string]bool            // channels that the runs have told anything
-	reports map[string]bool            // digests
+	s                  *Service
+	ctx                context.Context
+	e                  evidence.Evidence
+	workflowsByCatalog map[string]map[string]bool // catalog digest → workflows whose runs used that catalog
+	notifiedChannels   map[string]bool
+	reports            map[string]bool // digests
 }
 
-// runs reads the records of a run, and then of those that it has started.
-func (x *exporter) runs(first string) error {
+// collectRuns reads the records of a run and of its descendants.
+func (x *exporter) collectRuns(first string) error {
 	todo := []string{first}
 	for len(todo) > 0 {
 		id := todo[0]
@@ -67,10 +67,10 @@ func (x *exporter) runs(first string) error {
 		if x.e.Records[id] != nil || slices.ContainsFunc(x.e.Runs, func(r evidence.Run) bool { return r.ID == id }) {
 			continue
 		}
-		if len(x.e.Runs) == exportedRuns {
-			return refuse(events.CodeInvalid, "run %s has started more than %d runs, which is too much for one archive; export them one by one", first, exportedRuns-1)
+		if len(x.e.Runs) == maxExportedRuns {
+			return requestErrorf(events.CodeInvalid, "run %s has started more than %d runs, which is too much for one archive; export them one by one", first, maxExportedRuns-1)
 		}
-		list, err := x.s.history(x.ctx, id)
+		list, err := x.s.loadRunRecords(x.ctx, id)
 		if err != nil {
 			return err
 		}
@@ -78,7 +78,7 @@ func (x *exporter) runs(first string) error {
 		for _, stored := range list {
 			of.Head = record.Hash(stored.Data)
 			x.e.Records[id] = append(x.e.Records[id], stored.Data)
-			children, err := x.look(stored.Data)
+			children, err := x.scanRecord(stored.Data)
 			if err != nil {
 				return fmt.Errorf("run %s: %w", id, err)
 			}
@@ -89,24 +89,25 @@ func (x *exporter) runs(first string) error {
 	return nil
 }
 
-// look notes what a record needs beside it, and gives the runs that it starts.
-func (x *exporter) look(stored []byte) (children []string, err error) {
-	r, st, err := stateIn(stored)
+// scanRecord collects the catalogs, channels and reports that a record refers to,
+// and returns the child runs that it starts.
+func (x *exporter) scanRecord(stored []byte) (children []string, err error) {
+	r, st, err := decodeRunRecord(stored)
 	if err != nil {
 		return nil, err
 	}
 	for _, catalog := range []string{st.Catalog, r.Catalog} {
-		if x.used[catalog] == nil {
-			x.used[catalog] = map[string]bool{}
+		if x.workflowsByCatalog[catalog] == nil {
+			x.workflowsByCatalog[catalog] = map[string]bool{}
 		}
-		x.used[catalog][st.Workflow] = true
+		x.workflowsByCatalog[catalog][st.Workflow] = true
 	}
 	for _, e := range r.Events {
 		switch h := e.Data; e.Type {
 		case events.ChildStarted:
 			children = append(children, h.Child)
 		case events.Notification:
-			x.told[h.Channel] = true
+			x.notifiedChannels[h.Channel] = true
 		case events.TaskFinished:
 			x.findReports(h.Outputs)
 		}
@@ -114,19 +115,19 @@ func (x *exporter) look(stored []byte) (children []string, err error) {
 	return children, nil
 }
 
-// findReports notes the reports that a task has stored: outputs that are called so.
+// findReports collects the digests in the task outputs whose names end in "report".
 func (x *exporter) findReports(outputs map[string]any) {
 	for name, v := range outputs {
-		if digest, ok := v.(string); ok && strings.HasSuffix(strings.ToLower(name), "report") && wholeDigest.MatchString(digest) {
+		if digest, ok := v.(string); ok && strings.HasSuffix(strings.ToLower(name), "report") && fullDigestPattern.MatchString(digest) {
 			x.reports[digest] = true
 		}
 	}
 }
 
-// definitions reads all that was in force. Text has what runs like these can be
-// decided by; of the rest an archive has names and digests.
-func (x *exporter) definitions() error {
-	for digest, names := range x.used {
+// collectDefinitions reads every catalog that the runs used. Only the documents that
+// can affect these runs keep their text; the rest are listed by name and digest.
+func (x *exporter) collectDefinitions() error {
+	for digest, names := range x.workflowsByCatalog {
 		page, err := x.s.o.Definitions.Read(x.ctx, events.ReadDefinitions{Catalog: digest}, 1<<40)
 		if err != nil {
 			return err
@@ -144,7 +145,7 @@ func (x *exporter) definitions() error {
 			}
 		}
 		for i, d := range page.Documents {
-			if d.Kind == workflows.KindWorkflow && !enters[d.Name] || d.Kind == workflows.KindChannel && !x.told[d.Name] || d.Kind == workflows.KindScenario {
+			if d.Kind == workflows.KindWorkflow && !enters[d.Name] || d.Kind == workflows.KindChannel && !x.notifiedChannels[d.Name] || d.Kind == workflows.KindScenario {
 				page.Documents[i].Text = ""
 			}
 		}
@@ -153,9 +154,9 @@ func (x *exporter) definitions() error {
 	return nil
 }
 
-// fetch reads the reports that are still there.
-func (x *exporter) fetch() error {
-	left := uint64(exportedReports)
+// fetchReports reads the reports that are still stored.
+func (x *exporter) fetchReports() error {
+	left := uint64(maxExportedReportBytes)
 	for _, digest := range slices.Sorted(maps.Keys(x.reports)) {
 		part, err := x.s.artifacts.Part(x.ctx, digest, 0)
 		var content bytes.Buffer

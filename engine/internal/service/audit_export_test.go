@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-const examined = `apiVersion: penstock/v1
+const parentChildYAML = `apiVersion: penstock/v1
 kind: TaskKind
 metadata: {name: examine}
 spec: {runs: once, outputs: {report: string, oldReport: string}}
@@ -37,11 +37,11 @@ spec:
     stopped: {final: failed}
 `
 
-func TestEvidenceHasTheRunItsChildrenAndTheirReports(t *testing.T) {
+func TestExport_IncludesChildRunsAndReports(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	s.asAdmin(events.VerbApply, events.Apply{ID: "2", Files: []events.SourceFile{{Name: "e.yaml", Content: examined}}}, nil)
-	cred := s.add("worker", "w1", "")
+	s := newTestEngine(t)
+	s.asAdmin(events.VerbApply, events.Apply{ID: "2", Files: []events.SourceFile{{Name: "e.yaml", Content: parentChildYAML}}}, nil)
+	cred := s.addPrincipal("worker", "w1", "")
 	conn, err := bus.Connect(t.Context(), &cred)
 	if err != nil {
 		t.Fatal(err)
@@ -73,12 +73,12 @@ func TestEvidenceHasTheRunItsChildrenAndTheirReports(t *testing.T) {
 		s.asAdmin(events.VerbGet, events.GetRun{Run: run.ID}, &run)
 	}
 
-	marta := s.connect(s.add("user", "marta", ""))
-	if a := s.ask(marta, events.UserSubject("marta", events.VerbExport), events.ExportRun{Run: run.ID}); a.Status != events.StatusApplied {
+	marta := s.connect(s.addPrincipal("user", "marta", ""))
+	if a := s.request(marta, events.UserSubject("marta", events.VerbExport), events.ExportRun{Run: run.ID}); a.Status != events.StatusApplied {
 		t.Errorf("who may read all runs: %+v", a)
 	}
-	zoe := s.connect(s.add("user", "zoe", ""))
-	if a := s.ask(zoe, events.UserSubject("zoe", events.VerbExport), events.ExportRun{Run: run.ID}); a.Code != events.CodeDenied {
+	zoe := s.connect(s.addPrincipal("user", "zoe", ""))
+	if a := s.request(zoe, events.UserSubject("zoe", events.VerbExport), events.ExportRun{Run: run.ID}); a.Code != events.CodeDenied {
 		t.Errorf("who may read none: %+v", a)
 	}
 	var made events.Exported

@@ -9,12 +9,12 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestTheAuditLogTellsWhoHeldFreedAndCopied(t *testing.T) {
+func TestAuditLog_RecordsHoldsAndBackups(t *testing.T) {
 	t.Parallel()
-	a := newAuditor(t)
+	a := newAuditFixture(t)
 	began := time.Now().UTC().Truncate(time.Millisecond)
 	a.asAdmin(events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "place", Reason: "stocktaking"}, nil)
-	a.marta(events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "place"}) // she may not
+	a.asMarta(events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "place"}) // denied
 	a.asAdmin(events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "place"}, nil)
 	a.asAdmin(events.VerbBackup, nil, nil)
 	log := func(q events.ReadAudit) (lines []string) {
@@ -34,7 +34,7 @@ func TestTheAuditLogTellsWhoHeldFreedAndCopied(t *testing.T) {
 		{events.ReadAudit{Kind: "hold"}, []string{"environment.hold admin applied"}},
 		{events.ReadAudit{Kind: "environment", By: "marta"}, []string{"environment.unhold marta denied"}},
 		{events.ReadAudit{Kind: "admin.backup"}, []string{"admin.backup admin applied"}},
-		{events.ReadAudit{Kind: "audit.log"}, []string{"audit.log admin applied"}}, // once, however often it is read
+		{events.ReadAudit{Kind: "audit.log"}, []string{"audit.log admin applied"}}, // noted once, however often it is read
 		{events.ReadAudit{To: began, Kind: "hold"}, nil},
 	} {
 		var got []string
@@ -47,7 +47,7 @@ func TestTheAuditLogTellsWhoHeldFreedAndCopied(t *testing.T) {
 			t.Errorf("%+v: %q, want %q", c.q, got, c.want)
 		}
 	}
-	if got := a.marta(events.VerbBackup, nil); got.Code != events.CodeDenied {
+	if got := a.asMarta(events.VerbBackup, nil); got.Code != events.CodeDenied {
 		t.Errorf("marta copies the installation: %+v", got)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-const audited = `apiVersion: penstock/v1
+const auditedReleaseYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: release}
 spec:
@@ -70,70 +70,71 @@ spec:
     - {roles: [readers], allow: [run.read], workflows: [train]}
 `
 
-// auditor is a stand whose tasks are done by hand.
-type auditor struct {
-	*deployer
-	marta func(verb string, req any) events.Answer
+// auditFixture is a test engine with an audited release workflow, whose tasks the
+// test performs.
+type auditFixture struct {
+	*fakeDeployWorker
+	asMarta func(verb string, req any) events.Answer
 }
 
-func newAuditor(t *testing.T) *auditor {
-	s := newStand(t)
-	a := &auditor{deployer: s.deployer()}
+func newAuditFixture(t *testing.T) *auditFixture {
+	s := newTestEngine(t)
+	a := &auditFixture{fakeDeployWorker: s.newDeployWorker()}
 	var applied events.Applied
-	s.asAdmin(events.VerbApply, events.Apply{ID: "audited", Files: []events.SourceFile{{Name: "d.yaml", Content: audited}}}, &applied)
+	s.asAdmin(events.VerbApply, events.Apply{ID: "audited", Files: []events.SourceFile{{Name: "d.yaml", Content: auditedReleaseYAML}}}, &applied)
 	if slices.ContainsFunc(applied.Definitions, func(d events.Definition) bool { return d.Change == "refused" }) {
 		t.Fatal(applied.Text)
 	}
-	a.marta = a.as("marta")
+	a.asMarta = a.newUser("marta")
 	return a
 }
 
-// as adds a user, and asks as that one.
-func (a *auditor) as(name string) func(verb string, req any) events.Answer {
-	nc := a.connect(a.add(bus.KindUser, name, ""))
+// newUser adds a user and returns a function that sends requests as that user.
+func (a *auditFixture) newUser(name string) func(verb string, req any) events.Answer {
+	nc := a.connect(a.addPrincipal(bus.KindUser, name, ""))
 	return func(verb string, req any) events.Answer {
-		return a.deployer.stand.ask(nc, events.UserSubject(name, verb), req)
+		return a.fakeDeployWorker.testEngine.request(nc, events.UserSubject(name, verb), req)
 	}
 }
 
-// does the task that a run waits for.
-func (a *auditor) does(run string, outputs map[string]any) {
+// completeTask performs the task that a run is waiting for.
+func (a *auditFixture) completeTask(run string, outputs map[string]any) {
 	a.Helper()
-	a.waits(run, "worker")
+	a.awaitWaitReason(run, "worker")
 	var r events.RunView
 	a.asAdmin(events.VerbGet, events.GetRun{Run: run}, &r)
 	task := r.Tasks[len(r.Tasks)-1].ID
-	a.ask(events.VerbAttemptStart, events.StartRequest{Task: task, Run: run, Worker: "w"})
-	if got := a.ask(events.VerbAttemptFinish, events.FinishRequest{Task: task, Run: run, Worker: "w", Result: events.Result{Outcome: events.Succeeded, Outputs: outputs}}); got.Status != events.StatusApplied {
+	a.asWorker(events.VerbAttemptStart, events.StartRequest{Task: task, Run: run, Worker: "w"})
+	if got := a.asWorker(events.VerbAttemptFinish, events.FinishRequest{Task: task, Run: run, Worker: "w", Result: events.Result{Outcome: events.Succeeded, Outputs: outputs}}); got.Status != events.StatusApplied {
 		a.Fatalf("%+v", got)
 	}
 }
 
-func (a *auditor) start(id, workflow string, inputs map[string]any) string {
+func (a *auditFixture) startRun(id, workflow string, inputs map[string]any) string {
 	a.Helper()
 	var r events.RunView
 	a.asAdmin(events.VerbStart, events.StartRun{ID: id, Workflow: workflow, Inputs: inputs}, &r)
 	return r.ID
 }
 
-func deployed(version string) map[string]any {
+func deployOutputs(version string) map[string]any {
 	return map[string]any{"artifact": version, "previous": "", "url": "http://place", "instances": 1, "durationMs": 1}
 }
 
-// release brings a version to the place, and waits until it is there.
-func (a *auditor) release(version string) string {
+// releaseVersion runs the release workflow for a version to its end.
+func (a *auditFixture) releaseVersion(version string) string {
 	a.Helper()
-	run := a.start(version, "release", map[string]any{"version": version})
-	a.does(run, map[string]any{"passed": 7, "failed": 0, "skipped": 1, "coverage": 0.5, "failures": []string{}, "durationMs": 1})
-	a.approve(run, a.marta)
-	a.does(run, map[string]any{"exitCode": 0})
-	a.does(run, deployed(version))
-	a.does(run, map[string]any{"exitCode": 0})
+	run := a.startRun(version, "release", map[string]any{"version": version})
+	a.completeTask(run, map[string]any{"passed": 7, "failed": 0, "skipped": 1, "coverage": 0.5, "failures": []string{}, "durationMs": 1})
+	a.approve(run, a.asMarta)
+	a.completeTask(run, map[string]any{"exitCode": 0})
+	a.completeTask(run, deployOutputs(version))
+	a.completeTask(run, map[string]any{"exitCode": 0})
 	return run
 }
 
-// reported are all changes that a report has.
-func (a *auditor) reported(q events.ReadReport) (all []events.Change) {
+// readFullReport returns the changes from all pages of a report.
+func (a *auditFixture) readFullReport(q events.ReadReport) (all []events.Change) {
 	a.Helper()
 	for {
 		var page events.Report
@@ -145,28 +146,28 @@ func (a *auditor) reported(q events.ReadReport) (all []events.Change) {
 	}
 }
 
-func TestAReportTellsWhatStoodBehindEveryChange(t *testing.T) {
+func TestAuditReport_DescribesEveryChange(t *testing.T) {
 	t.Parallel()
-	a := newAuditor(t)
+	a := newAuditFixture(t)
 	before := time.Now().UTC()
-	v1 := a.release("v1")
+	v1 := a.releaseVersion("v1")
 	a.asAdmin(events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "place", Reason: "stocktaking"}, nil)
 	a.asAdmin(events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "place", Reason: "done"}, nil)
-	train := a.start("t", "train", nil)
-	a.approve(train, a.marta)
-	a.does(a.waits(train, "child").Run, deployed("v9"))
-	a.ran("v9")
+	train := a.startRun("t", "train", nil)
+	a.approve(train, a.asMarta)
+	a.completeTask(a.awaitWaitReason(train, "child").Run, deployOutputs("v9"))
+	a.awaitHistory("v9")
 	a.asAdmin(events.VerbRetry, events.RetryRun{ID: "back", Run: v1, From: "ship", Reason: "v9 is slow", Ask: true}, nil)
-	if got := a.marta(events.VerbDecide, events.Decide{ID: "again", Run: v1, Decision: events.Approve, Content: a.waits(v1, "approval").Content}); got.Status != events.StatusApplied {
+	if got := a.asMarta(events.VerbDecide, events.Decide{ID: "again", Run: v1, Decision: events.Approve, Content: a.awaitWaitReason(v1, "approval").Content}); got.Status != events.StatusApplied {
 		t.Fatalf("%+v", got)
 	}
-	a.does(v1, map[string]any{"exitCode": 0})
-	a.does(v1, deployed("v1"))
-	if ran, h := a.ran("v1"); len(ran) != 3 || !slices.Equal(h.Deployments[2].ApprovedBy, []string{"marta"}) {
+	a.completeTask(v1, map[string]any{"exitCode": 0})
+	a.completeTask(v1, deployOutputs("v1"))
+	if ran, h := a.awaitHistory("v1"); len(ran) != 3 || !slices.Equal(h.Deployments[2].ApprovedBy, []string{"marta"}) {
 		t.Errorf("after the rollback the history is %+v", h.Deployments)
 	}
 
-	changes := a.reported(events.ReadReport{Environment: "place", From: before.Add(-time.Second)})
+	changes := a.readFullReport(events.ReadReport{Environment: "place", From: before.Add(-time.Second)})
 	var got []string
 	for _, c := range changes {
 		got = append(got, strings.Join([]string{c.Kind, c.Artifact, c.Result, c.By, c.Reason}, "|"))
@@ -211,14 +212,14 @@ func TestAReportTellsWhatStoodBehindEveryChange(t *testing.T) {
 		t.Errorf("the way back: %+v", back)
 	}
 
-	outside := a.reported(events.ReadReport{})
+	outside := a.readFullReport(events.ReadReport{})
 	if i := slices.IndexFunc(outside, func(c events.Change) bool { return c.ID == v1+"/2" }); i < 0 || outside[i].Environment != "" || outside[i].Kind != events.ChangeTask || outside[i].Work[0].State != "tidy" {
 		t.Errorf("the task that names no environment is not there: %+v", outside)
 	}
-	if got := a.reported(events.ReadReport{Environment: "place", To: before}); len(got) != 0 {
+	if got := a.readFullReport(events.ReadReport{Environment: "place", To: before}); len(got) != 0 {
 		t.Errorf("before the period there were %+v", got)
 	}
-	rea := a.as("rea")
+	rea := a.newUser("rea")
 	var page events.Report
 	if got := rea(events.VerbAuditReport, events.ReadReport{Environment: "place"}); events.DecodeJSON(got.Result, &page) != nil || page.Hidden == 0 ||
 		slices.ContainsFunc(page.Changes, func(c events.Change) bool { return c.Workflow == "release" }) {
@@ -226,33 +227,33 @@ func TestAReportTellsWhatStoodBehindEveryChange(t *testing.T) {
 	}
 }
 
-func TestAReportInPartsIsTheSameReport(t *testing.T) {
+func TestAuditReport_PaginationGivesSameResult(t *testing.T) {
 	t.Parallel()
-	a := newAuditor(t)
+	a := newAuditFixture(t)
 	var runs []string
-	for _, version := range []string{"v1", "v2", "v3"} { // all go on while the others are deployed
-		run := a.start(version, "release", map[string]any{"version": version})
-		a.does(run, map[string]any{"passed": 7, "failed": 0, "skipped": 1, "coverage": 0.5, "failures": []string{}, "durationMs": 1})
-		a.approve(run, a.marta)
-		if runs = append(runs, run); len(runs) == 1 { // they get the environment in this order
-			a.waits(run, "worker")
+	for _, version := range []string{"v1", "v2", "v3"} { // all runs are in progress at the same time
+		run := a.startRun(version, "release", map[string]any{"version": version})
+		a.completeTask(run, map[string]any{"passed": 7, "failed": 0, "skipped": 1, "coverage": 0.5, "failures": []string{}, "durationMs": 1})
+		a.approve(run, a.asMarta)
+		if runs = append(runs, run); len(runs) == 1 { // they get the lock in this order
+			a.awaitWaitReason(run, "worker")
 		} else {
-			a.waits(run, "lock")
+			a.awaitWaitReason(run, "lock")
 		}
 	}
 	for i, run := range runs {
-		a.does(run, map[string]any{"exitCode": 0})
-		a.does(run, deployed([]string{"v1", "v2", "v3"}[i]))
+		a.completeTask(run, map[string]any{"exitCode": 0})
+		a.completeTask(run, deployOutputs([]string{"v1", "v2", "v3"}[i]))
 	}
-	a.does(runs[1], map[string]any{"exitCode": 0}) // the others still tidy
-	whole := a.reported(events.ReadReport{Wait: 5000})
+	a.completeTask(runs[1], map[string]any{"exitCode": 0}) // the others stay in state tidy
+	whole := a.readFullReport(events.ReadReport{Wait: 5000})
 	if len(whole) < 4 {
 		t.Fatalf("%+v", whole)
 	}
-	for _, asked := range []int{1, 2} { // the second time a part finds nothing that was read before
+	for _, asked := range []int{1, 2} { // a repeated request finds no cached runs
 		var all []events.Change
 		parts := 0
-		for deadline := time.Now().Add(10 * time.Second); parts < 2 && time.Now().Before(deadline); { // each has a millisecond
+		for deadline := time.Now().Add(10 * time.Second); parts < 2 && time.Now().Before(deadline); { // each page gets one millisecond
 			all, parts = nil, 0
 			for q := (events.ReadReport{Wait: 1}); parts == 0 || q.After > 0; parts++ {
 				var part events.Report
@@ -270,34 +271,34 @@ func TestAReportInPartsIsTheSameReport(t *testing.T) {
 	}
 }
 
-func TestAReportHasRejectionsAndBrokenGlass(t *testing.T) {
+func TestAuditReport_IncludesObjectionsAndOverrides(t *testing.T) {
 	t.Parallel()
-	a := newAuditor(t)
-	run := a.start("1", "release", map[string]any{"version": "v1"})
-	a.does(run, map[string]any{"passed": 7, "failed": 0, "skipped": 1, "coverage": 0.5, "failures": []string{}, "durationMs": 1})
-	content := a.waits(run, "approval").Content
-	a.marta(events.VerbDecide, events.Decide{ID: "no", Run: run, Decision: events.RequestChanges, Comment: "a typo", Content: content})
-	if got := a.marta(events.VerbBreakGlass, events.BreakGlass{ID: "g", Run: run, Environment: "place", Reason: "the shop is down"}); got.Status != events.StatusApplied {
+	a := newAuditFixture(t)
+	run := a.startRun("1", "release", map[string]any{"version": "v1"})
+	a.completeTask(run, map[string]any{"passed": 7, "failed": 0, "skipped": 1, "coverage": 0.5, "failures": []string{}, "durationMs": 1})
+	content := a.awaitWaitReason(run, "approval").Content
+	a.asMarta(events.VerbDecide, events.Decide{ID: "no", Run: run, Decision: events.RequestChanges, Comment: "a typo", Content: content})
+	if got := a.asMarta(events.VerbBreakGlass, events.BreakGlass{ID: "g", Run: run, Environment: "place", Reason: "the shop is down"}); got.Status != events.StatusApplied {
 		t.Fatalf("%+v", got)
 	}
-	a.approve(run, a.marta)
-	a.waits(run, "worker")
-	if got := a.reported(events.ReadReport{Environment: "place"}); len(got) != 0 {
+	a.approve(run, a.asMarta)
+	a.awaitWaitReason(run, "worker")
+	if got := a.readFullReport(events.ReadReport{Environment: "place"}); len(got) != 0 {
 		t.Errorf("before a worker has begun anything there is %+v", got)
 	}
-	a.does(run, map[string]any{"exitCode": 0})
-	a.waits(run, "worker")
-	got := a.reported(events.ReadReport{Environment: "place"})
+	a.completeTask(run, map[string]any{"exitCode": 0})
+	a.awaitWaitReason(run, "worker")
+	got := a.readFullReport(events.ReadReport{Environment: "place"})
 	if len(got) != 1 || got[0].Outcome != "" || got[0].Glass == nil || got[0].Glass.By != "marta" || got[0].Glass.Reason != "the shop is down" || got[0].Glass.ReviewBy == nil ||
 		len(got[0].Objections) != 1 || got[0].Objections[0].Comment != "a typo" || len(got[0].Approvals) != 1 {
 		t.Errorf("%+v", got)
 	}
-	a.does(run, deployed("v1"))
-	a.does(run, map[string]any{"exitCode": 0})
-	if got := a.as("jo")(events.VerbReview, events.ReviewRun{ID: "r", Run: run, Comment: "it was right"}); got.Status != events.StatusApplied {
+	a.completeTask(run, deployOutputs("v1"))
+	a.completeTask(run, map[string]any{"exitCode": 0})
+	if got := a.newUser("jo")(events.VerbReview, events.ReviewRun{ID: "r", Run: run, Comment: "it was right"}); got.Status != events.StatusApplied {
 		t.Fatalf("%+v", got)
 	}
-	if got = a.reported(events.ReadReport{Environment: "place"}); len(got) != 1 || got[0].Outcome != events.Succeeded || got[0].Glass == nil || got[0].Glass.ReviewedBy != "jo" {
+	if got = a.readFullReport(events.ReadReport{Environment: "place"}); len(got) != 1 || got[0].Outcome != events.Succeeded || got[0].Glass == nil || got[0].Glass.ReviewedBy != "jo" {
 		t.Errorf("after the review: %+v", got)
 	}
 }

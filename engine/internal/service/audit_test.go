@@ -14,20 +14,19 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Everything that happens stands in the audit log, and verifies.
-func TestTheAuditLogHoldsEverythingAndVerifies(t *testing.T) {
+func TestAuditLog_IsCompleteAndVerifies(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	marta := s.add("user", "marta", "")
+	s := newTestEngine(t)
+	marta := s.addPrincipal("user", "marta", "")
 	martas := s.connect(marta)
 	for i := range 5 {
 		event := json.RawMessage(fmt.Sprintf(`{"specversion":"1.0","id":"%d","source":"git","type":"org.example.go","data":{"commit":"c%d"}}`, i, i))
-		if a := s.ask(martas, events.UserSubject("marta", events.VerbPublish), event); a.Status != events.StatusApplied {
+		if a := s.request(martas, events.UserSubject("marta", events.VerbPublish), event); a.Status != events.StatusApplied {
 			t.Fatalf("%+v", a)
 		}
 	}
 	var runs events.RunList
-	await(t, func() bool {
+	eventually(t, func() bool {
 		s.asAdmin(events.VerbList, events.ListRuns{Status: "waiting"}, &runs)
 		return len(runs.Runs) == 5
 	})
@@ -36,12 +35,12 @@ func TestTheAuditLogHoldsEverythingAndVerifies(t *testing.T) {
 			s.asAdmin(events.VerbCancel, events.CancelRun{ID: fmt.Sprint("c", i), Run: r.ID}, nil)
 		}
 	}
-	// marta may not see who else is signed in, and nobody has to know that she looked
-	if a := s.ask(martas, events.UserSubject("marta", events.VerbSessions), events.ListSessions{Name: "li"}); a.Code != events.CodeDenied {
+	// A denied read is not audited.
+	if a := s.request(martas, events.UserSubject("marta", events.VerbSessions), events.ListSessions{Name: "li"}); a.Code != events.CodeDenied {
 		t.Fatalf("%+v", a)
 	}
-	// marta may not do this, and it is written down that she tried
-	if a := s.ask(martas, events.UserSubject("marta", events.VerbAuthAdd), events.AddPrincipal{Kind: "admin", Name: "marta"}); a.Code != events.CodeDenied {
+	// A denied change is audited.
+	if a := s.request(martas, events.UserSubject("marta", events.VerbAuthAdd), events.AddPrincipal{Kind: "admin", Name: "marta"}); a.Code != events.CodeDenied {
 		t.Fatalf("%+v", a)
 	}
 
@@ -57,7 +56,7 @@ func TestTheAuditLogHoldsEverythingAndVerifies(t *testing.T) {
 	}
 	var sum events.AuditReport
 	round := 0
-	await(t, func() bool { // runs and events may still tell each other something
+	eventually(t, func() bool { // runs and events may still be exchanging messages
 		var before, after events.AuditReport
 		round++
 		verify(&before, events.VerifyAudit{All: true, ID: fmt.Sprint("before ", round)})
@@ -71,18 +70,18 @@ func TestTheAuditLogHoldsEverythingAndVerifies(t *testing.T) {
 		}
 		return before.Records == after.Records
 	})
-	// five events, five runs, each with a start and two of them with an end
+	// Five events and five runs, each with a start record and two with an end record.
 	if sum.Aggregates < 10 || sum.Records < 12 {
 		t.Errorf("%d records of %d aggregates were verified", sum.Records, sum.Aggregates)
 	}
-	await(t, func() bool {
+	eventually(t, func() bool {
 		var r events.AuditReport
 		s.asAdmin(events.VerbAuditVerify, events.VerifyAudit{}, &r)
 		return r.OK && r.Records >= sum.Records+events.Partitions // with the owner records
 	})
 
 	var entries []string
-	await(t, func() bool {
+	eventually(t, func() bool {
 		var page events.AuditPage
 		s.asAdmin(events.VerbAuditLog, events.ReadAudit{}, &page)
 		entries = nil
@@ -95,21 +94,21 @@ func TestTheAuditLogHoldsEverythingAndVerifies(t *testing.T) {
 	if slices.Contains(entries, "session.list marta error denied") {
 		t.Error("the audit log has a refusal to read")
 	}
-	if a := s.ask(martas, events.UserSubject("marta", events.VerbAuditVerify), events.VerifyAudit{}); a.Status != events.StatusApplied {
+	if a := s.request(martas, events.UserSubject("marta", events.VerbAuditVerify), events.VerifyAudit{}); a.Status != events.StatusApplied {
 		t.Errorf("marta may read runs, and is answered %+v", a)
 	}
 }
 
-// A partition whose checkpoint knows more than there is stands still until an
-// administrator lets it go on, which is in the audit log.
-func TestAnAdministratorLetsAStoppedPartitionGoOn(t *testing.T) {
+// A partition whose checkpoint is ahead of its records stays stopped until an
+// administrator resumes it, which is audited.
+func TestNewEpoch_ResumesStoppedPartition(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	s := standIn(t, dir)
-	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: definitions}}}, nil)
+	s := startTestEngine(t, dir)
+	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: baseDefinitionsYAML}}}, nil)
 	var r events.RunView
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "1", Workflow: "pooled"}, &r)
-	s.end()
+	s.shutdown()
 	vp := events.Partition("run", r.ID)
 
 	b, err := broker.Start(t.Context(), broker.Options{Dir: dir, Listen: broker.ListenNot, Sync: broker.SyncAlways})
@@ -127,14 +126,14 @@ func TestAnAdministratorLetsAStoppedPartitionGoOn(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	s = standIn(t, dir)
+	s = startTestEngine(t, dir)
 	var list events.Epochs
 	s.asAdmin(events.VerbNewEpoch, events.NewEpoch{}, &list)
 	if len(list.Epochs) != 1 || list.Epochs[0].Partition != vp || list.Epochs[0].Resumed || list.Epochs[0].Checkpoint != 1_000_000 {
 		t.Fatalf("stopped: %+v, want partition %d", list.Epochs, vp)
 	}
 	cancel := func() events.Answer {
-		return s.ask(s.admin, events.AdminSubject("admin", events.VerbCancel), events.CancelRun{ID: "c", Run: r.ID})
+		return s.request(s.admin, events.AdminSubject("admin", events.VerbCancel), events.CancelRun{ID: "c", Run: r.ID})
 	}
 	if a := cancel(); a.Code != events.CodeStopped {
 		t.Errorf("a command to a stopped partition: %+v", a)
@@ -155,7 +154,7 @@ func TestAnAdministratorLetsAStoppedPartitionGoOn(t *testing.T) {
 	}
 }
 
-func await(t *testing.T, done func() bool) {
+func eventually(t *testing.T, done func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {

@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// BenchmarkReadFinish reads the request that comes once for each task.
+// BenchmarkReadFinish parses the request that is sent once for each task.
 func BenchmarkReadFinish(b *testing.B) {
 	s := &Service{validate: validator.New(validator.WithRequiredStructEnabled())}
 	sent := events.FinishRequest{Task: "ksjf2jd74jf8djs73jf8", Run: "rkf83jdm48fjsk29fk3d", Worker: "build-7", Took: 12,
@@ -21,17 +21,17 @@ func BenchmarkReadFinish(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		var req events.FinishRequest
-		if err := s.read(Principal{Kind: bus.KindWorker}, body, &req); err != nil || req.Worker != "build-7" {
+		if err := s.parseRequest(Principal{Kind: bus.KindWorker}, body, &req); err != nil || req.Worker != "build-7" {
 			b.Fatal(req, err)
 		}
 	}
 }
 
-// BenchmarkEncodeAnswer encodes the answer to it.
+// BenchmarkEncodeAnswer encodes the response to that request.
 func BenchmarkEncodeAnswer(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
-		if p := encode(events.Answer{Status: events.StatusApplied, Record: 12}, 1<<20); len(p) == 0 {
+		if p := encodeAnswer(events.Answer{Status: events.StatusApplied, Record: 12}, 1<<20); len(p) == 0 {
 			b.Fatal("no answer")
 		}
 	}

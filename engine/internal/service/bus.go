@@ -16,33 +16,33 @@ import (
 	"github.com/penstock-cd/penstock/events/bus/funnel"
 )
 
-// noPlace is the answer to a request for which there is no place.
-var noPlace, _ = json.Marshal(events.Answer{Status: events.StatusBusy, RetryAfter: 500, // texts and numbers always encode
+// busyResponse is the encoded response to a request for which no slot is free.
+var busyResponse, _ = json.Marshal(events.Answer{Status: events.StatusBusy, RetryAfter: 500, // strings and numbers always encode
 	Reason: "the engine answers as many requests as it can; repeat it with the same id"})
 
-// Serve answers requests on the bus until ctx ends. Taking a request never
-// waits: one for which there is no place is answered at once. listening is
-// called once requests get here.
+// Serve handles requests on the bus until ctx is done. Accepting a request never
+// blocks: if no slot is free, the response is "busy". listening is called once the
+// subscriptions are active.
 func (s *Service) Serve(ctx context.Context, listening func()) error {
-	places := newSlots()
-	answers := funnel.New(s.send)
+	slots := newRequestSlots()
+	answers := funnel.New(s.publishResponses)
 	var work sync.WaitGroup
 	take := func(m *nats.Msg) {
 		if m.Reply == "" {
-			return // nobody would hear the answer, and nothing unanswered is done
+			return // ignore requests whose result nobody would see
 		}
-		release := places.take(m.Subject)
+		release := slots.tryAcquire(m.Subject)
 		if release == nil {
-			answers.Add(nats.Msg{Subject: m.Reply, Data: noPlace})
+			answers.Add(nats.Msg{Subject: m.Reply, Data: busyResponse})
 			return
 		}
 		do := func() {
-			s.respond(ctx, m, func(data []byte) {
+			s.handleBusRequest(ctx, m, func(data []byte) {
 				release()
 				answers.Add(nats.Msg{Subject: m.Reply, Data: data})
 			})
 		}
-		if askedFor(m.Subject).Queued { // nothing is waited for
+		if operationForSubject(m.Subject).Queued { // does not block
 			do()
 		} else {
 			work.Go(do)
@@ -57,11 +57,11 @@ func (s *Service) Serve(ctx context.Context, listening func()) error {
 		if err != nil {
 			return fmt.Errorf("serve the API on the bus: %w", err)
 		}
-		work.Add(1) // for the goroutine that brings its messages
+		work.Add(1) // for the subscription's delivery goroutine
 		sub.SetClosedHandler(func(string) { work.Done() })
 		subs[i] = sub
 	}
-	if err := s.heard(ctx); err != nil && ctx.Err() == nil {
+	if err := s.flushSubscriptions(ctx); err != nil && ctx.Err() == nil {
 		s.o.Log.Warn("the server has not confirmed that it forwards requests; it will after reconnecting", "error", err)
 	}
 	listening()
@@ -75,16 +75,16 @@ func (s *Service) Serve(ctx context.Context, listening func()) error {
 	return errors.Join(errs...)
 }
 
-// heard waits for the server to know what is subscribed to: before it does, it
-// tells whoever asks that nobody answers.
-func (s *Service) heard(ctx context.Context) error {
+// flushSubscriptions waits until the server has registered the subscriptions. Before
+// that, clients get a "no responders" error.
+func (s *Service) flushSubscriptions(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	return s.o.Broker.Engine.FlushWithContext(ctx)
 }
 
-// send sends answers.
-func (s *Service) send(answers []nats.Msg) {
+// publishResponses sends a batch of responses.
+func (s *Service) publishResponses(answers []nats.Msg) {
 	for i := range answers {
 		if err := s.o.Broker.Engine.PublishMsg(&answers[i]); err != nil {
 			s.o.Log.Warn("could not send an answer", "subject", answers[i].Subject, "error", err)
@@ -92,49 +92,51 @@ func (s *Service) send(answers []nats.Msg) {
 	}
 }
 
-// respond has reply called once with the answer to a request, as JSON.
-func (s *Service) respond(ctx context.Context, m *nats.Msg, reply func([]byte)) {
-	var ends *time.Time // of the credential, where that is soon
+// handleBusRequest handles a request and calls reply exactly once with the JSON
+// response.
+func (s *Service) handleBusRequest(ctx context.Context, m *nats.Msg, reply func([]byte)) {
+	var expiresAt *time.Time // set if the credential expires soon
 	send := func(a events.Answer) {
-		a.CredentialEnds = ends
-		reply(encode(a, s.o.Broker.Engine.MaxPayload()))
+		a.CredentialEnds = expiresAt
+		reply(encodeAnswer(a, s.o.Broker.Engine.MaxPayload()))
 	}
-	who, verb, err := caller(m, s.o.Broker.AccountName)
+	who, verb, err := parseCaller(m, s.o.Broker.AccountName)
 	if err == nil {
-		ends, err = s.admit(who)
+		expiresAt, err = s.checkCredential(who)
 	}
 	if err != nil {
-		a := failure(err)
+		a := errorToAnswer(err)
 		s.o.Log.Warn("refused a request", "subject", m.Subject, "reason", err)
-		s.note(ctx, Principal{Name: m.Subject, Via: "bus"}, verb, m.Data, a)
+		s.auditRequest(ctx, Principal{Name: m.Subject, Via: "bus"}, verb, m.Data, a)
 		send(a)
 		return
 	}
-	o := operation(verb)
+	o := lookupOperation(verb)
 	if o.Queued {
-		s.begin(ctx, who, verb, m.Data, send)
+		s.handleAsync(ctx, who, verb, m.Data, send)
 		return
 	}
 	limit := 30 * time.Second
 	if o.Long {
-		limit = longestVerification
+		limit = verificationTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	a := s.Handle(ctx, who, verb, m.Data)
-	if o.Waits { // the credential may have ended while it waited
-		if _, err := s.admit(who); err != nil {
-			a = failure(err)
+	if o.Waits { // the credential may have expired during the wait
+		if _, err := s.checkCredential(who); err != nil {
+			a = errorToAnswer(err)
 		}
 	}
 	send(a)
 }
 
-// admit refuses whom the NATS server has let in and who may do nothing any more.
-func (s *Service) admit(who Principal) (ends *time.Time, err error) {
+// checkCredential rejects a principal that the NATS server admitted but whose
+// credential is no longer valid. It returns the expiry time if that is near.
+func (s *Service) checkCredential(who Principal) (expiresAt *time.Time, err error) {
 	end, err := s.o.Broker.Admit(who.Kind, who.Name)
 	if err != nil {
-		return nil, refuse(events.CodeDenied, "%v", err)
+		return nil, requestErrorf(events.CodeDenied, "%v", err)
 	}
 	if end.IsZero() {
 		return nil, nil
@@ -142,31 +144,31 @@ func (s *Service) admit(who Principal) (ends *time.Time, err error) {
 	return &end, nil
 }
 
-// encode gives an answer as JSON. One that the server would not take is an
-// answer that says so.
-func encode(a events.Answer, most int64) []byte {
+// encodeAnswer encodes a response as JSON. A response larger than maxBytes is
+// replaced by an error.
+func encodeAnswer(a events.Answer, maxBytes int64) []byte {
 	p, err := a.AppendJSON(make([]byte, 0, 64+len(a.Result)))
-	if err == nil && int64(len(p)) > most {
-		err = refuse(events.CodeInvalid, "the answer has %d bytes, and the server passes on %d at most: ask for less at once", len(p), most)
+	if err == nil && int64(len(p)) > maxBytes {
+		err = requestErrorf(events.CodeInvalid, "the answer has %d bytes, and the server passes on %d at most: ask for less at once", len(p), maxBytes)
 	}
 	if err != nil {
-		p, _ = json.Marshal(failure(err)) // texts always encode
+		p, _ = json.Marshal(errorToAnswer(err)) // strings always encode
 	}
 	return p
 }
 
-// requestInfo is what the server says of the client behind a request that
-// came through a service import with sharing. Its user field is not read: a
-// client can forge it.
+// requestInfo is what the NATS server reports about the client of a request that
+// came through a shared service import. Its user field is ignored, because a client
+// can forge it.
 type requestInfo struct {
 	Account string `json:"acc"`
 	Kind    string `json:"kind"`
 }
 
-// caller tells who asks for what: the token below which only the principal
-// may publish, in the account that such principals are in. named is what the
-// server calls an account.
-func caller(m *nats.Msg, named func(account string) string) (Principal, string, error) {
+// parseCaller returns the principal and verb of a request. The principal is the
+// subject token under which only it may publish, and the request must come from the
+// right account for its kind. accountName maps an account to its name on the server.
+func parseCaller(m *nats.Msg, accountName func(account string) string) (Principal, string, error) {
 	var who Principal
 	var verb []string
 	tokens := strings.Split(m.Subject, ".")
@@ -180,110 +182,112 @@ func caller(m *nats.Msg, named func(account string) string) (Principal, string, 
 		who.Kind, who.Pool, who.Name, verb = "worker", tokens[4], tokens[5], tokens[6:]
 		account = events.AccountWork
 	default:
-		return who, "", refuse(events.CodeInvalid, "there is no API at %s", m.Subject)
+		return who, "", requestErrorf(events.CodeInvalid, "there is no API at %s", m.Subject)
 	}
 	var err error
 	if who.Name, err = events.Untoken(who.Name); err != nil {
-		return who, "", refuse(events.CodeInvalid, "%v", err)
+		return who, "", requestErrorf(events.CodeInvalid, "%v", err)
 	}
 	if who.Pool != "" {
 		if who.Pool, err = events.Untoken(who.Pool); err != nil {
-			return who, "", refuse(events.CodeInvalid, "%v", err)
+			return who, "", requestErrorf(events.CodeInvalid, "%v", err)
 		}
 	}
-	info, ok := requestInfoOf(m)
+	info, ok := parseRequestInfo(m)
 	if !ok {
-		return who, "", refuse(events.CodeDenied, "the server does not say where the request comes from; the account's import must share it")
+		return who, "", requestErrorf(events.CodeDenied, "the server does not say where the request comes from; the account's import must share it")
 	}
-	if info.Account != named(account) || info.Kind != "Client" {
-		return who, "", refuse(events.CodeDenied, "the request comes from account %s as %s, where it must not", info.Account, info.Kind)
+	if info.Account != accountName(account) || info.Kind != "Client" {
+		return who, "", requestErrorf(events.CodeDenied, "the request comes from account %s as %s, where it must not", info.Account, info.Kind)
 	}
 	who.Via = "bus"
 	return who, strings.Join(verb, "."), nil
 }
 
-// infos keeps what was read of headers: a client's is the same for some time.
-var infos memory[string, requestInfo]
+// requestInfoCache caches parsed headers, which rarely change for a client.
+var requestInfoCache cache[string, requestInfo]
 
-// maxInfos is how many are kept.
-const maxInfos = 4096
+// maxCachedRequestInfos is the capacity of requestInfoCache.
+const maxCachedRequestInfos = 4096
 
-// requestInfoOf reads what the server says of the client.
-func requestInfoOf(m *nats.Msg) (requestInfo, bool) {
+// parseRequestInfo parses the header in which the server describes the client.
+func parseRequestInfo(m *nats.Msg) (requestInfo, bool) {
 	text := m.Header.Get("Nats-Request-Info")
-	info, known := infos.get(text)
+	info, known := requestInfoCache.get(text)
 	if known {
 		return info, true
 	}
 	if json.Unmarshal([]byte(text), &info) != nil {
 		return info, false
 	}
-	infos.keep(text, info, 1, maxInfos)
+	requestInfoCache.put(text, info, 1, maxCachedRequestInfos)
 	return info, true
 }
 
-// How many requests are answered at once. Workers have places of their own, so
-// that nothing that people ask keeps results and heartbeats waiting; so have
-// those who wait for something new. Who finds no place is told to come again.
+// Concurrency limits. Workers have their own slots, so that user requests never
+// delay results and heartbeats, and so do long polls. A request that finds no free
+// slot is asked to retry.
 const (
-	workersAtOnce = 16384
-	peopleAtOnce  = 4096
-	readersAtOnce = 1024
+	maxWorkerRequests   = 16384
+	maxUserRequests     = 4096
+	maxLongPollRequests = 1024
 
-	readersOfAll = 512 // who wait at a time
-	readersOfOne = 32  // of one principal
+	maxWaitersTotal        = 512 // long polls that are actually waiting
+	maxWaitersPerPrincipal = 32
 )
 
-// slots are places for requests, by what they ask.
-type slots struct {
-	workers, readers, people chan struct{}
+// requestSlots limits concurrent requests, with a semaphore for each class.
+type requestSlots struct {
+	workers, longPolls, users chan struct{}
 }
 
-func newSlots() *slots {
-	return &slots{make(chan struct{}, workersAtOnce), make(chan struct{}, readersAtOnce), make(chan struct{}, peopleAtOnce)}
+func newRequestSlots() *requestSlots {
+	return &requestSlots{make(chan struct{}, maxWorkerRequests), make(chan struct{}, maxLongPollRequests), make(chan struct{}, maxUserRequests)}
 }
 
-// take takes a place for a request; nil when there is none.
-func (s *slots) take(subject string) (release func()) {
-	places := s.people
+// tryAcquire takes a slot for a request. It returns nil if none is free.
+func (s *requestSlots) tryAcquire(subject string) (release func()) {
+	sem := s.users
 	switch {
 	case strings.HasPrefix(subject, events.WorkerPrefix):
-		places = s.workers
-	case askedFor(subject).Waits:
-		places = s.readers
+		sem = s.workers
+	case operationForSubject(subject).Waits:
+		sem = s.longPolls
 	}
 	select {
-	case places <- struct{}{}:
-		return func() { <-places }
+	case sem <- struct{}{}:
+		return func() { <-sem }
 	default:
 		return nil
 	}
 }
 
-// readers counts who waits for something new, over the bus or HTTP.
-type readers struct {
-	mu  sync.Mutex
-	all int
-	of  map[string]int // by principal
+// longPollLimiter counts the requests that are waiting for new data, on the bus and
+// over HTTP.
+type longPollLimiter struct {
+	mu          sync.Mutex
+	total       int
+	byPrincipal map[string]int
 }
 
-func newReaders() *readers { return &readers{of: map[string]int{}} }
+func newLongPollLimiter() *longPollLimiter { return &longPollLimiter{byPrincipal: map[string]int{}} }
 
-// enter counts one more; false when there are too many already.
-func (r *readers) enter(principal string) (leave func(), ok bool) {
+// tryAcquire counts one more waiting request. ok is false if a limit has been
+// reached.
+func (r *longPollLimiter) tryAcquire(principal string) (release func(), ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.all >= readersOfAll || r.of[principal] >= readersOfOne {
+	if r.total >= maxWaitersTotal || r.byPrincipal[principal] >= maxWaitersPerPrincipal {
 		return nil, false
 	}
-	r.all++
-	r.of[principal]++
+	r.total++
+	r.byPrincipal[principal]++
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.all--
-		if r.of[principal]--; r.of[principal] == 0 {
-			delete(r.of, principal)
+		r.total--
+		if r.byPrincipal[principal]--; r.byPrincipal[principal] == 0 {
+			delete(r.byPrincipal, principal)
 		}
 	}, true
 }

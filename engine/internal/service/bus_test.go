@@ -2,7 +2,7 @@ package service
 
 import "testing"
 
-func TestReportsAreKnownByTheirSubject(t *testing.T) {
+func TestOperationForSubject_QueuesWorkerReports(t *testing.T) {
 	for subject, want := range map[string]bool{
 		"penstock.api.w.default.default.worker.attempt.finish":    true,
 		"penstock.api.w.default.default.worker.attempt.start":     true,
@@ -10,7 +10,7 @@ func TestReportsAreKnownByTheirSubject(t *testing.T) {
 		"penstock.api.u.marta.attempt.finish":                     false,
 		"penstock.api.w.default.default.worker.worker.hello":      false,
 	} {
-		if askedFor(subject).Queued != want {
+		if operationForSubject(subject).Queued != want {
 			t.Errorf("%s: %v", subject, !want)
 		}
 	}

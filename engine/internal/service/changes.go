@@ -11,17 +11,17 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// changes tells which commits a run brings to environments, compared with what
-// runs there, or ran there before the run deployed.
-func (s *Service) changes(ctx context.Context, who Principal, req events.AskChanges) (*events.Changes, error) {
-	st, _, d, err := s.readState(ctx, who, req.Run)
+// getRunChanges returns the commits that a run deploys to each environment, compared
+// with what is live there or was live before the run deployed.
+func (s *Service) getRunChanges(ctx context.Context, who Principal, req events.AskChanges) (*events.Changes, error) {
+	st, _, d, err := s.loadReadableRun(ctx, who, req.Run)
 	if err != nil {
 		return nil, err
 	}
 	names := []string{req.Environment}
 	switch {
 	case req.Environment != "":
-		if err := s.known(req.Environment); err != nil {
+		if err := s.checkEnvironmentExists(req.Environment); err != nil {
 			return nil, err
 		}
 	case st.Open != nil && len(st.Open.Envs) > 0:
@@ -30,12 +30,12 @@ func (s *Service) changes(ctx context.Context, who Principal, req events.AskChan
 		names = run.Enters(d.Workflow, d.Now)
 	}
 	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		_, _, flag := workflows.CutFlagPlace(name) // which brings no commits
+		_, _, flag := workflows.CutFlagPlace(name) // flags have no commits
 		return flag
 	})
 	out := events.Changes{Run: st.ID, Changes: []events.ChangeView{}}
 	for _, name := range names {
-		v, err := s.change(ctx, d, st, name)
+		v, err := s.changeForEnvironment(ctx, d, st, name)
 		if err != nil {
 			return nil, err
 		}
@@ -44,12 +44,12 @@ func (s *Service) changes(ctx context.Context, who Principal, req events.AskChan
 	return &out, nil
 }
 
-// change tells what a run brings to an environment.
-func (s *Service) change(ctx context.Context, d run.Definitions, st *run.State, environment string) (v events.ChangeView, err error) {
-	v.Environment = s.called(environment)
-	brings, by := s.brings(d, st, environment)
-	there, before := s.there(st, environment, brings.Repository)
-	v.Repository, v.Commit, v.Deployed = brings.Repository, brings.Commit, there.Commit
+// changeForEnvironment returns the commits that a run deploys to one environment.
+func (s *Service) changeForEnvironment(ctx context.Context, d run.Definitions, st *run.State, environment string) (v events.ChangeView, err error) {
+	v.Environment = s.displayName(environment)
+	incoming, by := s.incomingSource(d, st, environment)
+	deployed, before := s.deployedSource(st, environment, incoming.Repository)
+	v.Repository, v.Commit, v.Deployed = incoming.Repository, incoming.Commit, deployed.Commit
 	switch {
 	case v.Commit == "":
 		v.Note = "it is not known from which commit the run's artifact is built"
@@ -58,37 +58,38 @@ func (s *Service) change(ctx context.Context, d run.Definitions, st *run.State, 
 		v.Complete = true
 		return v, nil
 	}
-	h, err := s.historyOf(ctx, v.Commit, by)
+	h, err := s.findCommitHistory(ctx, v.Commit, by)
 	if err != nil {
 		return v, err
 	}
-	known := h != nil && s.since(&v, h, v.Deployed)
+	known := h != nil && s.fillCommitsSince(&v, h, v.Deployed)
 	if known && v.Total+len(v.Commits) > 0 {
-		if ran, told := h.Since[v.Deployed]; told && !slices.Contains(ran.Bases, v.Deployed) {
-			v.Note = brief(v.Deployed) + " is on another branch: what only that has goes away"
+		if ran, reported := h.Since[v.Deployed]; reported && !slices.Contains(ran.Bases, v.Deployed) {
+			v.Note = shortCommit(v.Deployed) + " is on another branch: what only that has goes away"
 		}
 		return v, nil
 	}
-	v.Complete, v.Back = false, known // nothing is new: what runs there has more
+	v.Complete, v.Back = false, known // no new commits: the deployed version is ahead
 	if v.Deployed == "" {
 		v.Note = "nothing of the repository is known to run there"
 		return v, nil
 	}
-	later, err := s.historyOf(ctx, v.Deployed, before)
+	later, err := s.findCommitHistory(ctx, v.Deployed, before)
 	if err != nil {
 		return v, err
 	}
-	if later != nil && s.since(&v, later, v.Commit) {
+	if later != nil && s.fillCommitsSince(&v, later, v.Commit) {
 		v.Back = true
 		return v, nil
 	}
-	v.Note = "no build has reported the commits between " + brief(v.Deployed) + " and " + brief(v.Commit)
+	v.Note = "no build has reported the commits between " + shortCommit(v.Deployed) + " and " + shortCommit(v.Commit)
 	return v, nil
 }
 
-// since fills in what is new in a history since a commit, if that is known.
-func (s *Service) since(v *events.ChangeView, h *events.CommitHistory, commit string) bool {
-	fresh, total, complete, known := between(h, commit)
+// fillCommitsSince sets the commits of v to those in h after commit, and reports
+// whether they are known.
+func (s *Service) fillCommitsSince(v *events.ChangeView, h *events.CommitHistory, commit string) bool {
+	fresh, total, complete, known := commitsSince(h, commit)
 	if !known {
 		return false
 	}
@@ -104,35 +105,35 @@ func (s *Service) since(v *events.ChangeView, h *events.CommitHistory, commit st
 	return true
 }
 
-// maxBuilders is in how many child runs of a run a build is looked for.
-const maxBuilders = 10
+// maxBuilderRuns is how many child runs are searched for a build.
+const maxBuilderRuns = 10
 
-// brings tells from which commit that is built which a run deploys to an
-// environment, and the runs that may have built it.
-func (s *Service) brings(d run.Definitions, st *run.State, environment string) (source record.Source, by []string) {
+// incomingSource returns the source of what a run deploys to an environment, and the
+// runs that may have built it.
+func (s *Service) incomingSource(d run.Definitions, st *run.State, environment string) (source record.Source, builders []string) {
 	children := s.o.Index.Children(st.ID)
-	by = append([]string{st.ID}, children[:min(len(children), maxBuilders)]...)
+	builders = append([]string{st.ID}, children[:min(len(children), maxBuilderRuns)]...)
 	if st.Parent != nil {
-		by = append(by, st.Parent.Run)
+		builders = append(builders, st.Parent.Run)
 	}
 	source = st.Source
 	for _, artifact := range run.GoesTo(d, st, environment, s.o.Owner.Now()) {
 		if built, ok := st.Built[events.ArtifactDigest(artifact)]; ok {
-			return built, by
+			return built, builders
 		}
 		if st.Source.Commit != "" {
 			break
 		}
-		if built, run := s.builtFrom(artifact); built.Commit != "" {
-			return built, append(by, run)
+		if built, run := s.findArtifactSource(artifact); built.Commit != "" {
+			return built, append(builders, run)
 		}
 	}
-	return source, by
+	return source, builders
 }
 
-// builtFrom tells what an artifact was built from that succeeded in an
-// environment, and which run brought it there.
-func (s *Service) builtFrom(artifact string) (source record.Source, by string) {
+// findArtifactSource returns the source of an artifact that succeeded in some
+// environment, and the run that deployed it there.
+func (s *Service) findArtifactSource(artifact string) (source record.Source, runID string) {
 	for _, name := range s.o.Index.Environments(s.o.Definitions.Current()) {
 		e := s.o.Index.Environment(name)
 		if e == nil {
@@ -144,12 +145,12 @@ func (s *Service) builtFrom(artifact string) (source record.Source, by string) {
 			}
 		}
 	}
-	return source, by
+	return source, runID
 }
 
-// there tells which commit of a repository runs in an environment, or ran there
-// before a run deployed, and which runs may have built it.
-func (s *Service) there(st *run.State, environment, repository string) (source record.Source, by []string) {
+// deployedSource returns the commit of a repository that is live in an environment,
+// or was live before st deployed, and the runs that may have built it.
+func (s *Service) deployedSource(st *run.State, environment, repository string) (source record.Source, builders []string) {
 	e := s.o.Index.Environment(environment)
 	if e == nil || e.Deployed == nil {
 		return source, nil
@@ -161,14 +162,14 @@ func (s *Service) there(st *run.State, environment, repository string) (source r
 	if at == nil || at.Artifact == "" {
 		return source, nil
 	}
-	source, by = at.Source, []string{at.Run}
+	source, builders = at.Source, []string{at.Run}
 	if source.Commit == "" {
 		var run string
-		source, run = s.builtFrom(at.Artifact)
-		by = append(by, run)
+		source, run = s.findArtifactSource(at.Artifact)
+		builders = append(builders, run)
 	}
 	if repository == "" || run.SameRepository(source.Repository, repository) {
-		return source, by
+		return source, builders
 	}
 	for _, a := range e.Succeeded { // one environment may run several repositories
 		if a.Run != st.ID && run.SameRepository(a.Source.Repository, repository) {
@@ -178,5 +179,5 @@ func (s *Service) there(st *run.State, environment, repository string) (source r
 	return record.Source{}, nil
 }
 
-// brief is a commit as people write it.
-func brief(commit string) string { return commit[:min(7, len(commit))] }
+// shortCommit abbreviates a commit hash.
+func shortCommit(commit string) string { return commit[:min(7, len(commit))] }

@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const release = `apiVersion: penstock/v1
+const buildAndDeployYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: release}
 spec:
@@ -31,31 +31,31 @@ spec:
   permissions: [{roles: [lead], allow: [run.approve]}]
 `
 
-// built does the build that a run waits for.
-func (d *deployer) built(run, artifact string, facts map[string]any) {
+// completeBuild performs the build that a run is waiting for.
+func (d *fakeDeployWorker) completeBuild(run, artifact string, facts map[string]any) {
 	d.Helper()
-	d.waits(run, "worker")
+	d.awaitWaitReason(run, "worker")
 	var r events.RunView
 	d.asAdmin(events.VerbGet, events.GetRun{Run: run}, &r)
 	task := r.Tasks[0].ID
-	d.ask(events.VerbAttemptStart, events.StartRequest{Task: task, Run: run, Worker: "w"})
-	if a := d.ask(events.VerbAttemptFinish, events.FinishRequest{Task: task, Run: run, Worker: "w", Result: events.Result{Outcome: events.Succeeded, Facts: facts,
+	d.asWorker(events.VerbAttemptStart, events.StartRequest{Task: task, Run: run, Worker: "w"})
+	if a := d.asWorker(events.VerbAttemptFinish, events.FinishRequest{Task: task, Run: run, Worker: "w", Result: events.Result{Outcome: events.Succeeded, Facts: facts,
 		Outputs: map[string]any{"digest": artifact, "name": "shop", "size": 1, "commit": facts["commit"], "sbom": "", "sbomComponents": 0, "durationMs": 1}}}); a.Status != events.StatusApplied {
 		d.Fatalf("build: %+v", a)
 	}
 }
 
-func TestAnApprovalSaysWhichCommitsComeWithIt(t *testing.T) {
+func TestRunChanges_ListsCommits(t *testing.T) {
 	t.Parallel()
-	s := standIn(t, t.TempDir())
-	d := s.deployer()
+	s := startTestEngine(t, t.TempDir())
+	d := s.newDeployWorker()
 	var applied events.Applied
-	if d.asAdmin(events.VerbApply, events.Apply{ID: "release", Files: []events.SourceFile{{Name: "release.yaml", Content: release}}}, &applied); len(applied.Problems) > 0 {
+	if d.asAdmin(events.VerbApply, events.Apply{ID: "release", Files: []events.SourceFile{{Name: "release.yaml", Content: buildAndDeployYAML}}}, &applied); len(applied.Problems) > 0 {
 		t.Fatalf("%s", applied.Problems)
 	}
-	marta := d.connect(d.add("user", "marta", ""))
+	marta := d.connect(d.addPrincipal("user", "marta", ""))
 	ask := func(verb string, req any) events.Answer {
-		return d.stand.ask(marta, events.UserSubject("marta", verb), req)
+		return d.testEngine.request(marta, events.UserSubject("marta", verb), req)
 	}
 	commits := []map[string]any{{"commit": "c3", "subject": "Round <totals>", "author": "ana@acme.example", "parents": []any{1}},
 		{"commit": "c2", "subject": "Show the currency", "author": "kofi@acme.example", "parents": []any{-1}}}
@@ -75,8 +75,8 @@ func TestAnApprovalSaysWhichCommitsComeWithIt(t *testing.T) {
 		starts++
 		d.asAdmin(events.VerbStart, events.StartRun{ID: strconv.Itoa(starts), Workflow: "release", Inputs: map[string]any{"commit": commit}}, &r)
 		facts["commit"] = commit
-		d.built(r.ID, "artifact of "+commit, facts)
-		d.waits(r.ID, "approval")
+		d.completeBuild(r.ID, "artifact of "+commit, facts)
+		d.awaitWaitReason(r.ID, "approval")
 		return r.ID
 	}
 
@@ -85,8 +85,8 @@ func TestAnApprovalSaysWhichCommitsComeWithIt(t *testing.T) {
 		t.Errorf("the first release (-want +got)\n%s", diff)
 	}
 	d.approve(first, ask)
-	d.deploys(first, "artifact of c1")
-	d.ran("artifact of c1")
+	d.completeDeploy(first, "artifact of c1")
+	d.awaitHistory("artifact of c1")
 
 	second := release("c3", map[string]any{"history": map[string]any{"commits": commits, "since": map[string]any{"c1": map[string]any{"bases": []any{"c1"}, "commits": 2}}}})
 	want := events.ChangeView{Environment: "place", Repository: "/srv/shop", Deployed: "c1", Commit: "c3", Total: 2, Complete: true,
@@ -95,8 +95,8 @@ func TestAnApprovalSaysWhichCommitsComeWithIt(t *testing.T) {
 		t.Errorf("at the approval (-want +got)\n%s", diff)
 	}
 	d.approve(second, ask)
-	d.deploys(second, "artifact of c3")
-	d.ran("artifact of c3")
+	d.completeDeploy(second, "artifact of c3")
+	d.awaitHistory("artifact of c3")
 	if diff := cmp.Diff(want, changes(second)); diff != "" {
 		t.Errorf("afterwards (-want +got)\n%s", diff)
 	}

@@ -18,36 +18,38 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// MessageWorkflow is the workflow of runs that only carry a message which is about
-// no run, or about many. It is never in force. So such a message is sent, repeated
-// and explained like any other, and those read it who may read every run.
+// MessageWorkflow is the workflow of runs that only carry a message about no run or
+// about many. It is never among the active definitions. Using a run means that such
+// a message is sent, retried and explained like any other. Reading it requires
+// permission to read every run.
 const MessageWorkflow = "penstock-message"
 
-const messageText = `{"apiVersion": "penstock/v1", "kind": "Workflow", "metadata": {"name": "` + MessageWorkflow + `"},
+const messageWorkflowJSON = `{"apiVersion": "penstock/v1", "kind": "Workflow", "metadata": {"name": "` + MessageWorkflow + `"},
  "spec": {"title": "${{ inputs.title }}", "inputs": {"title": {"type": "string"}}, "initial": "sent", "states": {"sent": {"final": "succeeded"}}}}`
 
-// Post sends a message that is about no run, and gives the run that carries it.
-// A repeat with the same key is the same message.
+// Post sends a message that is not about a run, and returns the ID of the run that
+// carries it. Calls with the same key send the message once.
 func (s *Service) Post(ctx context.Context, who Principal, key, title string, tell record.Tell) (run string, a events.Answer) {
-	catalog, err := s.o.Definitions.Beside(ctx, MessageWorkflow, []byte(messageText))
+	catalog, err := s.o.Definitions.Beside(ctx, MessageWorkflow, []byte(messageWorkflowJSON))
 	if err != nil {
-		return "", failure(s.stored("nothing was sent", err))
+		return "", errorToAnswer(s.wrapStoreFull("nothing was sent", err))
 	}
 	start := record.Start{Run: record.Derive("message", who.Kind, who.Name, key, tell.Channel), Workflow: MessageWorkflow, Catalog: catalog, Inputs: record.Values{"title": title}}
-	a = s.command(ctx, who, record.Run, start.Run, record.Input{ID: key, Kind: record.InStart, Start: &start})
-	if applied(a) == nil {
+	a = s.sendCommand(ctx, who, record.Run, start.Run, record.Input{ID: key, Kind: record.InStart, Start: &start})
+	if errorUnlessApplied(a) == nil {
 		a = s.Tell(ctx, start.Run, key, tell)
 	}
 	return start.Run, a
 }
 
-// Tell has a run send a notification that its workflow does not ask for.
+// Tell makes a run send a notification that its workflow does not define.
 func (s *Service) Tell(ctx context.Context, run, key string, tell record.Tell) events.Answer {
 	return s.o.Owner.Do(ctx, record.Run, run, record.Input{ID: "tell:" + key, Kind: record.InTell, By: "engine", Tell: &tell})
 }
 
-// channel finds a channel that somebody has named.
-func (s *Service) channel(name string) (*workflows.Channel, error) {
+// lookupChannel returns the channel with the given name, or an error with
+// suggestions.
+func (s *Service) lookupChannel(name string) (*workflows.Channel, error) {
 	all := s.o.Definitions.Current().Channels
 	if ch := all[name]; ch != nil {
 		return ch, nil
@@ -55,43 +57,44 @@ func (s *Service) channel(name string) (*workflows.Channel, error) {
 	names := slices.Sorted(maps.Keys(all))
 	switch near := workflows.Nearest(name, names); {
 	case near != "":
-		return nil, refuse(events.CodeNotFound, "there is no channel %q; did you mean %s?", name, near)
+		return nil, requestErrorf(events.CodeNotFound, "there is no channel %q; did you mean %s?", name, near)
 	case len(names) == 0:
-		return nil, refuse(events.CodeNotFound, "there is no channel %q, nor any other; a channel is a document of kind Channel", name)
+		return nil, requestErrorf(events.CodeNotFound, "there is no channel %q, nor any other; a channel is a document of kind Channel", name)
 	}
-	return nil, refuse(events.CodeNotFound, "there is no channel %q; there are %s", name, strings.Join(names, ", "))
+	return nil, requestErrorf(events.CodeNotFound, "there is no channel %q; there are %s", name, strings.Join(names, ", "))
 }
 
 func (s *Service) testChannel(ctx context.Context, who Principal, req events.TestChannel) (*events.RunView, error) {
-	if err := s.may(who, workflows.ActRunStart, workflows.RunOf(&workflows.Workflow{Metadata: workflows.Metadata{Name: MessageWorkflow}})); err != nil {
+	if err := s.requirePermission(who, workflows.ActRunStart, workflows.RunOf(&workflows.Workflow{Metadata: workflows.Metadata{Name: MessageWorkflow}})); err != nil {
 		return nil, err
 	}
-	ch, err := s.channel(req.Channel)
+	ch, err := s.lookupChannel(req.Channel)
 	if err != nil {
 		return nil, err
 	}
 	if ch.Spec.Chat != nil && s.o.Connections != nil {
 		if why := s.o.Connections.Missing(ch.Spec.Chat); why != "" {
-			return nil, refuse(events.CodeConflict, "nobody reads the channel %s: %s", req.Channel, why)
+			return nil, requestErrorf(events.CodeConflict, "nobody reads the channel %s: %s", req.Channel, why)
 		}
 	}
 	title := "Test of channel " + req.Channel
 	id, a := s.Post(ctx, who, req.ID, title, record.Tell{Channel: req.Channel, Once: true,
 		Text: fmt.Sprintf("%s: %s has sent this message to see whether it arrives. There is nothing to do.", title, who.Name)})
-	if err := applied(a); err != nil {
+	if err := errorUnlessApplied(a); err != nil {
 		return nil, err
 	}
 	if ch.Spec.Chat != nil && s.o.Connections != nil {
-		if err := s.posted(ctx, ch.Spec.Chat.Through(), id); err != nil {
+		if err := s.awaitChatDelivery(ctx, ch.Spec.Chat.Through(), id); err != nil {
 			return nil, err
 		}
 	}
-	return s.details(ctx, who, id)
+	return s.runDetails(ctx, who, id)
 }
 
-// posted waits until a chat has the message of a run, and says why it has not.
-func (s *Service) posted(ctx context.Context, connection, run string) error {
-	ctx, cancel := context.WithTimeout(ctx, checkIn)
+// awaitChatDelivery waits until a chat has received a run's message, or returns why
+// it has not.
+func (s *Service) awaitChatDelivery(ctx context.Context, connection, run string) error {
+	ctx, cancel := context.WithTimeout(ctx, deliveryCheckTimeout)
 	defer cancel()
 	memory, refusal := connect.NewMemory(s.o.Mirrors, connection), ""
 	for sent := false; refusal == ""; {
@@ -105,7 +108,7 @@ func (s *Service) posted(ctx context.Context, connection, run string) error {
 			refusal = cmp.Or(refusal, "there is no answer yet; penstock connect list shows what is wrong")
 		}
 	}
-	return refuse(events.CodeConflict, "the message did not arrive: %s", refusal)
+	return requestErrorf(events.CodeConflict, "the message did not arrive: %s", refusal)
 }
 
 func (s *Service) previewChannel(ctx context.Context, who Principal, req events.PreviewChannel) (*events.ChannelMessage, error) {
@@ -115,18 +118,18 @@ func (s *Service) previewChannel(ctx context.Context, who Principal, req events.
 			return nil, err
 		}
 	}
-	line, err := s.readable(ctx, who, req.Run)
+	line, err := s.resolveReadableRun(ctx, who, req.Run)
 	if err != nil {
 		return nil, err
 	}
-	ch, err := s.channel(req.Channel)
+	ch, err := s.lookupChannel(req.Channel)
 	if err != nil {
 		return nil, err
 	}
 	if templates := slices.Sorted(maps.Keys(ch.Spec.Templates)); req.Template != "" && !slices.Contains(templates, req.Template) {
-		return nil, refuse(events.CodeNotFound, "the channel %s has no template %q; it has %s", req.Channel, req.Template, cmp.Or(strings.Join(templates, ", "), "none"))
+		return nil, requestErrorf(events.CodeNotFound, "the channel %s has no template %q; it has %s", req.Channel, req.Template, cmp.Or(strings.Join(templates, ", "), "none"))
 	}
-	st, _, d, err := s.state(ctx, line.ID)
+	st, _, d, err := s.loadRun(ctx, line.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -143,9 +146,10 @@ func (s *Service) previewChannel(ctx context.Context, who Principal, req events.
 	return &m, nil
 }
 
-// newestRun is the newest run that a principal may read, and that is more than a message.
+// newestRun returns the newest run that a principal may read, excluding runs that
+// only carry a message.
 func (s *Service) newestRun(ctx context.Context, who Principal) (string, error) {
-	list, err := s.list(ctx, who, events.ListRuns{Limit: 100})
+	list, err := s.listRuns(ctx, who, events.ListRuns{Limit: 100})
 	if err != nil {
 		return "", err
 	}
@@ -154,5 +158,5 @@ func (s *Service) newestRun(ctx context.Context, who Principal) (string, error) 
 			return run.ID, nil
 		}
 	}
-	return "", refuse(events.CodeNotFound, "there is no run yet that a message could be about; start one")
+	return "", requestErrorf(events.CodeNotFound, "there is no run yet that a message could be about; start one")
 }

@@ -10,75 +10,76 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// between gives the places in h of the commits that the built one has and since
-// has not. known is false where h says nothing of since; total is 0 where only
-// the commits that are listed are known.
-func between(h *events.CommitHistory, since string) (fresh []int, total int, complete, known bool) {
-	place := map[string]int{}
+// commitsSince returns the indexes in h of the commits that the built commit has and
+// since lacks. known is false if h does not mention since. total is 0 if only the
+// listed commits are known.
+func commitsSince(h *events.CommitHistory, since string) (indexes []int, total int, complete, known bool) {
+	indexOf := map[string]int{}
 	for i, c := range h.Commits {
-		place[c.Commit] = i
+		indexOf[c.Commit] = i
 	}
 	bases := []string{since}
-	ran, told := h.Since[since]
-	if told {
+	ran, reported := h.Since[since]
+	if reported {
 		bases = ran.Bases
-	} else if _, listed := place[since]; !listed {
+	} else if _, listed := indexOf[since]; !listed {
 		return nil, 0, false, false
 	}
-	has := make([]bool, len(h.Commits)) // since has it, too
+	inBase := make([]bool, len(h.Commits)) // reachable from since
 	for _, b := range bases {
-		if i, ok := place[b]; ok {
-			has[i] = true
+		if i, ok := indexOf[b]; ok {
+			inBase[i] = true
 		}
 	}
 	complete = true
 	for i, c := range h.Commits { // a parent comes after its children
 		for _, p := range c.Parents {
-			if p > i && p < len(has) {
-				has[p] = has[p] || has[i]
-			} else if !has[i] && h.More {
+			if p > i && p < len(inBase) {
+				inBase[p] = inBase[p] || inBase[i]
+			} else if !inBase[i] && h.More {
 				complete = false
 			}
 		}
-		if !has[i] {
-			fresh = append(fresh, i)
+		if !inBase[i] {
+			indexes = append(indexes, i)
 		}
 	}
-	if told {
-		return fresh, ran.Commits, len(fresh) == ran.Commits, true
+	if reported {
+		return indexes, ran.Commits, len(indexes) == ran.Commits, true
 	}
 	if complete {
-		total = len(fresh)
+		total = len(indexes)
 	}
-	return fresh, total, complete, true
+	return indexes, total, complete, true
 }
 
-// maxHistories is how many reports of builds are remembered.
-const maxHistories = 500
+// maxCachedHistories is how many commit histories are cached.
+const maxCachedHistories = 500
 
-// historyOf finds what a build of one of some runs has reported of the commits
-// before its own; nil where none has. It stands in the record of that report only.
-func (s *Service) historyOf(ctx context.Context, commit string, runs []string) (*events.CommitHistory, error) {
+// findCommitHistory returns the history of a commit as reported by a build in one of
+// the runs, or nil. The history is stored only in the record of that build's result.
+func (s *Service) findCommitHistory(ctx context.Context, commit string, runs []string) (*events.CommitHistory, error) {
 	for _, id := range runs {
 		key := [2]string{id, commit}
-		if h, known := s.told.get(key); known {
+		if h, known := s.commitHistoryCache.get(key); known {
 			return h, nil
 		}
-		h, err := s.reported(ctx, id, commit)
+		h, err := s.readCommitHistory(ctx, id, commit)
 		if err != nil {
 			return nil, err
 		}
 		if h != nil {
-			s.told.keep(key, h, 1, maxHistories)
+			s.commitHistoryCache.put(key, h, 1, maxCachedHistories)
 			return h, nil
 		}
 	}
 	return nil, nil
 }
 
-// reported reads it from the records of a run.
-func (s *Service) reported(ctx context.Context, id, commit string) (*events.CommitHistory, error) {
-	list, err := s.history(ctx, id)
+// readCommitHistory reads the reported history of a commit from the records of a
+// run.
+func (s *Service) readCommitHistory(ctx context.Context, id, commit string) (*events.CommitHistory, error) {
+	list, err := s.loadRunRecords(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +97,7 @@ func (s *Service) reported(ctx context.Context, id, commit string) (*events.Comm
 		var h events.CommitHistory
 		p, err := json.Marshal(r.In.Attempt.Result.Facts[events.FactHistory])
 		if err == nil && json.Unmarshal(p, &h) == nil && len(h.Commits) > 0 {
-			return &h, nil // what a worker says in another form is not told
+			return &h, nil // histories in any other format are ignored
 		}
 	}
 	return nil, nil

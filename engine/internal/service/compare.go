@@ -10,11 +10,12 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// compareEnvironments says how many commits one environment is behind another.
+// compareEnvironments returns how many commits one environment is behind or ahead of
+// another.
 func (s *Service) compareEnvironments(ctx context.Context, _ Principal, req events.CompareEnvironments) (*events.EnvironmentComparison, error) {
 	other := s.o.Definitions.Current().Known(req.With)
 	for _, name := range []string{req.Environment, other} {
-		if err := s.known(name); err != nil {
+		if err := s.checkEnvironmentExists(name); err != nil {
 			return nil, err
 		}
 	}
@@ -51,18 +52,18 @@ func (s *Service) countFromBuild(ctx context.Context, older, newer *events.Artif
 	if older.Commit == "" || newer.Commit == "" || older.Repository == "" || newer.Repository == "" { // without a repository, a commit is only a label
 		return 0, nil
 	}
-	h, err := s.historyOf(ctx, newer.Commit, builders)
+	h, err := s.findCommitHistory(ctx, newer.Commit, builders)
 	if err != nil || h == nil {
 		return 0, err
 	}
-	if since, told := h.Since[older.Commit]; told && !slices.Contains(since.Bases, older.Commit) { // they diverged
+	if since, reported := h.Since[older.Commit]; reported && !slices.Contains(since.Bases, older.Commit) { // they diverged
 		return 0, nil
 	}
-	_, total, _, _ := between(h, older.Commit)
+	_, total, _, _ := commitsSince(h, older.Commit)
 	return total, nil
 }
 
-// compareVersions compares two environments by what their own states hold.
+// compareVersions compares two environments using only their own states.
 func (s *Service) compareVersions(name, other string) events.EnvironmentComparison {
 	cat := s.o.Definitions.Current()
 	here, there := s.o.Index.Environment(name), s.o.Index.Environment(other)
@@ -73,7 +74,7 @@ func (s *Service) compareVersions(name, other string) events.EnvironmentComparis
 		c := events.ArtifactComparison{Name: a.Name, Here: new(artifactView(a.Artifact)), Relation: events.RelationUnknown}
 		if i := slices.IndexFunc(theirs, func(b record.LiveArtifact) bool { return a.Name == b.Name && run.SameSlot(a.Artifact, b.Artifact) }); i >= 0 {
 			c.There = new(artifactView(theirs[i].Artifact))
-			c.Relation, c.Commits = relationOf(a, theirs[i])
+			c.Relation, c.Commits = compareLiveArtifacts(a, theirs[i])
 			theirs = slices.Delete(theirs, i, i+1)
 		}
 		out.Artifacts = append(out.Artifacts, c)
@@ -101,7 +102,7 @@ func withSources(live []record.LiveArtifact, other *env.Environment) []record.Li
 	return live
 }
 
-func relationOf(a, b record.LiveArtifact) (relation string, commits int) {
+func compareLiveArtifacts(a, b record.LiveArtifact) (relation string, commits int) {
 	order, commits := run.OrderCommits(record.Candidate{Artifact: a.Artifact, Ancestry: events.CommitAncestry{Ancestors: a.Ancestors}}, b)
 	switch {
 	case order == record.OrderOlder:
@@ -114,9 +115,9 @@ func relationOf(a, b record.LiveArtifact) (relation string, commits int) {
 	return events.RelationUnknown, 0
 }
 
-// addVersions adds to the view of an environment how far it is
-// behind those that it promotes from, and whether a restart is due.
-func (s *Service) addVersions(v *events.EnvironmentView, name string) {
+// addVersionStatus adds to an environment's view how far it is behind the
+// environments that it promotes from, and whether a restart is due.
+func (s *Service) addVersionStatus(v *events.EnvironmentView, name string) {
 	cat := s.o.Definitions.Current()
 	spec := cat.Environment(name)
 	h := s.o.Index.Environment(name).Versions(spec)

@@ -13,7 +13,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-const twoDecide = `apiVersion: penstock/v1
+const twoApproversYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: asking}
 spec:
@@ -32,10 +32,10 @@ spec:
   permissions: [{roles: [lead], allow: [run.approve, run.read]}]
 `
 
-func TestWhyNamesWhoAsksAsItNamesWhoCanDecide(t *testing.T) {
+func TestWhy_UsesCanonicalNameForCaller(t *testing.T) {
 	t.Parallel()
-	s := standIn(t, t.TempDir())
-	roles := strings.Replace(twoDecide, "penstock:ben", "penstock:admin", 1)
+	s := startTestEngine(t, t.TempDir())
+	roles := strings.Replace(twoApproversYAML, "penstock:ben", "penstock:admin", 1)
 	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: roles}}}, nil)
 	var r events.RunView
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "1", Workflow: "asking"}, &r)
@@ -46,13 +46,13 @@ func TestWhyNamesWhoAsksAsItNamesWhoCanDecide(t *testing.T) {
 	}
 }
 
-// Who gets the name of somebody else would be taken for that person.
-func TestAFormerNameIsGivenToNobodyElse(t *testing.T) {
+// A new holder of another user's name would be treated as that user.
+func TestAddCredential_RejectsFormerName(t *testing.T) {
 	t.Parallel()
-	s := standIn(t, t.TempDir())
-	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: twoDecide}}}, nil)
+	s := startTestEngine(t, t.TempDir())
+	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: twoApproversYAML}}}, nil)
 	add := func(name string, force bool) events.Answer {
-		return s.ask(s.admin, events.AdminSubject("admin", events.VerbAuthAdd), events.AddPrincipal{Kind: "user", Name: name, Force: force})
+		return s.request(s.admin, events.AdminSubject("admin", events.VerbAuthAdd), events.AddPrincipal{Kind: "user", Name: name, Force: force})
 	}
 	refused := func(name, why string) {
 		t.Helper()
@@ -65,12 +65,12 @@ func TestAFormerNameIsGivenToNobodyElse(t *testing.T) {
 		t.Errorf("benjamin cannot have a second one: %+v", a)
 	}
 
-	marta := s.connect(s.add("user", "marta", ""))
-	s.add("user", "li", "")
+	marta := s.connect(s.addPrincipal("user", "marta", ""))
+	s.addPrincipal("user", "li", "")
 	var r events.RunView
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "1", Workflow: "asking"}, &r)
 	s.asAdmin(events.VerbGet, events.GetRun{Run: r.ID}, &r)
-	if a := s.ask(marta, events.UserSubject("marta", events.VerbDecide), events.Decide{ID: "d", Run: r.ID, Decision: events.Approve, Content: r.Waiting[0].Content}); a.Status != events.StatusApplied {
+	if a := s.request(marta, events.UserSubject("marta", events.VerbDecide), events.Decide{ID: "d", Run: r.ID, Decision: events.Approve, Content: r.Waiting[0].Content}); a.Status != events.StatusApplied {
 		t.Fatalf("%+v", a)
 	}
 	for _, name := range []string{"marta", "li"} {
@@ -92,12 +92,12 @@ func TestAFormerNameIsGivenToNobodyElse(t *testing.T) {
 	}
 }
 
-// The credentials of an old backup are those of then: the server's own must work
-// all the same.
-func TestAnAdministratorGetsInAfterAnOldBackup(t *testing.T) {
+// An old backup restores old credentials, but those in the data directory must still
+// work.
+func TestAdminCredential_WorksAfterOldBackup(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	s := standIn(t, dir)
+	s := startTestEngine(t, dir)
 	kept, err := os.ReadFile(filepath.Join(dir, broker.PrincipalsFile))
 	if err != nil {
 		t.Fatal(err)
@@ -110,11 +110,11 @@ func TestAnAdministratorGetsInAfterAnOldBackup(t *testing.T) {
 			t.Errorf("%s has the former secret: %v", file, err)
 		}
 	}
-	s.end()
+	s.shutdown()
 	if err := os.WriteFile(filepath.Join(dir, broker.PrincipalsFile), kept, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s = standIn(t, dir) // which connects with admin.json
+	s = startTestEngine(t, dir) // connects with admin.json
 	s.asAdmin(events.VerbAuthList, nil, nil)
 	worker, err := bus.ReadCredential(filepath.Join(dir, engine.WorkerFile))
 	if err != nil {

@@ -16,37 +16,38 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// answerTime is how long a worker may take to answer, beside what it waits.
-const answerTime = 5 * time.Second
+// workerResponseTimeout is how long a worker may take to respond, in addition to the
+// requested wait.
+const workerResponseTimeout = 5 * time.Second
 
-// deployedOutput gives what the application in an environment prints. The worker
-// beside it has that, and is asked for it.
-func (s *Service) deployedOutput(ctx context.Context, who Principal, req events.ReadDeployed) (*events.DeployedOutput, error) {
+// readApplicationOutput returns the output of the application in an environment. It
+// queries the worker on the application's host.
+func (s *Service) readApplicationOutput(ctx context.Context, who Principal, req events.ReadDeployed) (*events.DeployedOutput, error) {
 	e := s.o.Index.Environment(req.Environment)
 	switch {
 	case e == nil && s.o.Definitions.Current().Environments[req.Environment] == nil:
-		return nil, s.noEnvironment(req.Environment)
+		return nil, s.environmentNotFound(req.Environment)
 	case e == nil || e.Deployed == nil || e.Deployed.Artifact == "":
-		return nil, refuse(events.CodeNotFound, "nothing is deployed in %s", s.called(req.Environment))
+		return nil, requestErrorf(events.CodeNotFound, "nothing is deployed in %s", s.displayName(req.Environment))
 	}
 	line, _ := s.o.Index.Run(e.Deployed.Run)
-	if !s.reads(who)(line.Workflow) {
-		return nil, s.unread(who, workflows.KindWorkflow, line.Workflow, "what runs of "+line.Workflow+" have deployed")
+	if !s.runReadFilter(who)(line.Workflow) {
+		return nil, s.readDeniedError(who, workflows.KindWorkflow, line.Workflow, "what runs of "+line.Workflow+" have deployed")
 	}
 	if d := s.o.Definitions.Current().Environments[req.Environment]; d != nil {
 		for kind := range d.Spec.Target {
 			if why, hint := targets.Output(kind); why != "" {
-				return nil, refuse(events.CodeNotFound, "%s; %s", why, hint)
+				return nil, requestErrorf(events.CodeNotFound, "%s; %s", why, hint)
 			}
 		}
 	}
-	workers := s.workers.beside(req.Environment)
-	unseen := refuse(events.CodeNotFound, "no live worker sees what runs in %s; workers see it for the targets local and docker, on the host where it runs", s.called(req.Environment))
+	workers := s.workers.observersOf(req.Environment)
+	unseen := requestErrorf(events.CodeNotFound, "no live worker sees what runs in %s; workers see it for the targets local and docker, on the host where it runs", s.displayName(req.Environment))
 	if len(workers) == 0 {
 		return nil, unseen
 	}
-	wait := waitOf(req.Wait)
-	release, err := s.reading(who, wait)
+	wait := clampLongPoll(req.Wait)
+	release, err := s.acquireLongPoll(who, wait)
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +57,7 @@ func (s *Service) deployedOutput(ctx context.Context, who Principal, req events.
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, wait+answerTime)
+	ctx, cancel := context.WithTimeout(ctx, wait+workerResponseTimeout)
 	defer cancel()
 	p, err := bus.Ask(ctx, s.o.Broker.Work, workers, events.TopicDeployed, question)
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrNoResponders) {
@@ -69,11 +70,11 @@ func (s *Service) deployedOutput(ctx context.Context, who Principal, req events.
 	return &out, json.Unmarshal(p, &out)
 }
 
-// beside are the principals of the workers that see what runs in an environment;
-// before one has said so, of all that deploy.
-func (l *workerList) beside(environment string) (names []string) {
+// observersOf returns the principals of the workers that report on an environment
+// or, if none has yet, of all workers that deploy.
+func (l *workerRegistry) observersOf(environment string) (names []string) {
 	var others []string
-	for _, w := range l.live() {
+	for _, w := range l.liveWorkers() {
 		name, _, _ := strings.Cut(w.Worker, "/")
 		switch {
 		case slices.ContainsFunc(w.Targets, func(t events.TargetInfo) bool { return t.Environment == environment }):

@@ -12,36 +12,37 @@ import (
 	"github.com/penstock-cd/penstock/workflows/graph"
 )
 
-// here matches addresses that lead nowhere but to the same site: a drawing may
-// be shown there, and whoever asks for it may have got the address from others.
-var here = regexp.MustCompile(`^(#|/$|/[^/\\])`)
+// sameSiteLinkPattern matches links that stay on the same site. A drawing may be
+// shown there, and its URL may come from an untrusted source.
+var sameSiteLinkPattern = regexp.MustCompile(`^(#|/$|/[^/\\])`)
 
-// drawing draws a workflow, or a run on what it runs.
-func (s *Service) drawing(ctx context.Context, who Principal, req events.Draw) (*events.Drawing, error) {
+// renderDrawing renders a workflow, or a run on top of its workflow, as SVG.
+func (s *Service) renderDrawing(ctx context.Context, who Principal, req events.Draw) (*events.Drawing, error) {
 	if (req.Workflow == "") == (req.Run == "") {
-		return nil, refuse(events.CodeInvalid, "a drawing is of a workflow or of a run: name one of them")
+		return nil, requestErrorf(events.CodeInvalid, "a drawing is of a workflow or of a run: name one of them")
 	}
 	frame := graph.Frame{Embedded: req.Embedded}
 	if req.Links != "" {
-		if !here.MatchString(req.Links) {
-			return nil, refuse(events.CodeInvalid, "links must begin with # or with one /, and not as %q does", req.Links)
+		if !sameSiteLinkPattern.MatchString(req.Links) {
+			return nil, requestErrorf(events.CodeInvalid, "links must begin with # or with one /, and not as %q does", req.Links)
 		}
 		frame.Link = func(state string) string { return req.Links + url.PathEscape(state) }
 	}
-	w, trace, err := s.toDraw(ctx, who, req)
+	w, trace, err := s.resolveDrawing(ctx, who, req)
 	if err != nil {
 		return nil, err
 	}
 	return &events.Drawing{Workflow: w.Metadata.Name, Run: trace.Run, SVG: graph.SVGIn(w, trace, frame)}, nil
 }
 
-// toDraw finds the workflow, and the way of the run if one is named.
-func (s *Service) toDraw(ctx context.Context, who Principal, req events.Draw) (w *workflows.Workflow, t graph.Trace, err error) {
+// resolveDrawing returns the workflow to draw and, if the request names a run, that
+// run's path.
+func (s *Service) resolveDrawing(ctx context.Context, who Principal, req events.Draw) (w *workflows.Workflow, t graph.Trace, err error) {
 	if req.Run == "" {
-		w, err = s.workflow(who, req.Workflow)
+		w, err = s.lookupReadableWorkflow(who, req.Workflow)
 		return w, t, err
 	}
-	st, v, d, err := s.readState(ctx, who, req.Run)
+	st, v, d, err := s.loadReadableRun(ctx, who, req.Run)
 	if err != nil {
 		return nil, t, err
 	}

@@ -8,15 +8,15 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestDrawingsAreOfWhatRunsAndForThoseWhoReadIt(t *testing.T) {
+func TestDrawing_UsesRunDefinitionAndChecksAccess(t *testing.T) {
 	t.Parallel()
-	s := newTeams(t)
-	changed := strings.Replace(teams, "spec: {initial: done, states: {done: {final: succeeded}}}", "spec: {initial: another, states: {another: {final: succeeded}}}", 1)
+	s := newTeamsFixture(t)
+	changed := strings.Replace(twoTeamsYAML, "spec: {initial: done, states: {done: {final: succeeded}}}", "spec: {initial: another, states: {another: {final: succeeded}}}", 1)
 	s.asAdmin(events.VerbApply, events.Apply{ID: "2", Files: []events.SourceFile{{Name: "teams.yaml", Content: changed}}}, nil)
 
 	draw := func(who string, req events.Draw) (events.Drawing, events.Answer) {
 		var d events.Drawing
-		a := s.as[who](events.VerbDrawing, req)
+		a := s.asUser[who](events.VerbDrawing, req)
 		if a.Status == events.StatusApplied && json.Unmarshal(a.Result, &d) != nil {
 			t.Fatalf("%s, %+v: %+v", who, req, a)
 		}
@@ -27,7 +27,7 @@ func TestDrawingsAreOfWhatRunsAndForThoseWhoReadIt(t *testing.T) {
 		has, hasNo string
 	}{
 		{events.Draw{Workflow: "shop"}, ">another<", ">done<"},
-		{events.Draw{Run: s.shop.ID}, `<g class="box good visited">`, ">another<"}, // what it runs, not what is in force
+		{events.Draw{Run: s.shop.ID}, `<g class="box good visited">`, ">another<"}, // the run's own definition, not the active one
 		{events.Draw{Run: s.shop.ID, Embedded: true, Links: "#s-"}, `<a href="#s-done">`, "<style"},
 	} {
 		if d, a := draw("ana", c.req); d.Workflow != "shop" || !strings.Contains(d.SVG, c.has) || strings.Contains(d.SVG, c.hasNo) {

@@ -10,12 +10,13 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// driftAfter is how long something must be other than it was deployed before
-// people are told: a restart of a host, a worker or an instance is over by then.
-const driftAfter = time.Minute
+// driftGracePeriod is how long a difference from the deployed state must last before
+// it is reported. It covers a restart of a host, a worker or an instance.
+const driftGracePeriod = time.Minute
 
-// steady gives since when a worker says the same of what runs in each environment.
-func steady(since map[string]time.Time, before, now []events.TargetInfo) map[string]time.Time {
+// updateUnchangedSince returns, for each environment, the time since which a
+// worker's report has not changed.
+func updateUnchangedSince(since map[string]time.Time, before, now []events.TargetInfo) map[string]time.Time {
 	same := make(map[string]time.Time, len(now))
 	for _, t := range now {
 		same[t.Environment] = time.Now()
@@ -26,21 +27,22 @@ func steady(since map[string]time.Time, before, now []events.TargetInfo) map[str
 	return same
 }
 
-// sameFor is how long a worker has said the same of what runs in an environment.
-func (l *workerList) sameFor(worker, environment string) time.Duration {
+// unchangedFor returns how long a worker's report on an environment has not changed.
+func (l *workerRegistry) unchangedFor(worker, environment string) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if since, known := l.same[worker][environment]; known {
+	if since, known := l.unchangedSince[worker][environment]; known {
 		return time.Since(since)
 	}
 	return 0
 }
 
-// target is what a worker sees of what is deployed in an environment.
-func (l *workerList) target(environment string, v *events.EnvironmentView) *events.TargetInfo {
-	for _, w := range l.live() {
+// findDeployedTarget returns a worker's report that matches an environment's
+// recorded deployment, or nil.
+func (l *workerRegistry) findDeployedTarget(environment string, v *events.EnvironmentView) *events.TargetInfo {
+	for _, w := range l.liveWorkers() {
 		for _, t := range w.Targets {
-			if t.Environment == environment && isDeployed(&t, v) {
+			if t.Environment == environment && matchesDeployment(&t, v) {
 				return &t
 			}
 		}
@@ -48,49 +50,50 @@ func (l *workerList) target(environment string, v *events.EnvironmentView) *even
 	return nil
 }
 
-// isDeployed reports whether what a worker sees is what is recorded. An older
-// worker tells the run only, which is another one after an undo.
-func isDeployed(t *events.TargetInfo, v *events.EnvironmentView) bool {
-	if difference, compared := namedDrift(t, v); compared {
+// matchesDeployment reports whether a worker's report matches the recorded
+// deployment. Older workers report only the run, which differs after an undo.
+func matchesDeployment(t *events.TargetInfo, v *events.EnvironmentView) bool {
+	if difference, compared := compareNamedArtifacts(t, v); compared {
 		return difference == ""
 	}
 	if t.Artifact != "" {
-		return digestOf(t.Artifact) == digestOf(v.Artifact)
+		return artifactDigest(t.Artifact) == artifactDigest(v.Artifact)
 	}
 	return t.Run != "" && t.Run == v.Run
 }
 
-// digestOf is the digest in the name of an artifact: name@sha256:… has one, too.
-func digestOf(artifact string) string { return artifact[strings.LastIndexByte(artifact, '@')+1:] }
+// artifactDigest returns the digest of an artifact reference, including the form
+// name@sha256:….
+func artifactDigest(artifact string) string { return artifact[strings.LastIndexByte(artifact, '@')+1:] }
 
-// drift says how what runs in an environment differs from what is recorded. It is
-// "" as long as nobody sees it, or it is being changed, or one worker sees it as it
-// should be.
-func (l *workerList) drift(environment string, v *events.EnvironmentView) (words string) {
-	if v.Holder != "" || v.At == nil || time.Since(*v.At) < driftAfter {
+// describeDrift describes how what is running in an environment differs from the
+// record. It returns "" if no worker reports on it, if it is being changed, or if
+// any worker sees the expected state.
+func (l *workerRegistry) describeDrift(environment string, v *events.EnvironmentView) (description string) {
+	if v.Holder != "" || v.At == nil || time.Since(*v.At) < driftGracePeriod {
 		return ""
 	}
-	for _, w := range l.live() {
+	for _, w := range l.liveWorkers() {
 		for _, t := range w.Targets {
 			if t.Environment != environment {
 				continue
 			}
 			switch {
-			case l.sameFor(w.Worker, environment) < driftAfter, t.Artifact == "" && !isDeployed(&t, v):
+			case l.unchangedFor(w.Worker, environment) < driftGracePeriod, t.Artifact == "" && !matchesDeployment(&t, v):
 				return ""
 			case t.Instances == 0:
-				words = "nothing runs"
-			case !isDeployed(&t, v):
-				difference, _ := namedDrift(&t, v)
-				words = cmp.Or(difference, events.ShortArtifact(t.Artifact)+" runs instead")
+				description = "nothing runs"
+			case !matchesDeployment(&t, v):
+				difference, _ := compareNamedArtifacts(&t, v)
+				description = cmp.Or(difference, events.ShortArtifact(t.Artifact)+" runs instead")
 			case t.Healthy < t.Instances:
-				words = fmt.Sprintf("%d of %d instances healthy", t.Healthy, t.Instances)
+				description = fmt.Sprintf("%d of %d instances healthy", t.Healthy, t.Instances)
 			case t.Changed != "":
-				words = t.Changed
+				description = t.Changed
 			default:
 				return ""
 			}
 		}
 	}
-	return words
+	return description
 }

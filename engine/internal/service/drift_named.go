@@ -6,10 +6,10 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// namedDrift compares each named artifact that is live with what a worker sees. It
+// compareNamedArtifacts compares each live named artifact with a worker's report. It
 // describes the first difference, or returns "". compared is false if either side
 // has no names.
-func namedDrift(t *events.TargetInfo, v *events.EnvironmentView) (difference string, compared bool) {
+func compareNamedArtifacts(t *events.TargetInfo, v *events.EnvironmentView) (difference string, compared bool) {
 	if t.Artifacts == "" || !slices.ContainsFunc(v.Live, func(a events.ArtifactView) bool { return a.Name != "" }) {
 		return "", false
 	}
@@ -18,7 +18,7 @@ func namedDrift(t *events.TargetInfo, v *events.EnvironmentView) (difference str
 		case live.Name == "":
 		case running == "" && t.Run == v.Run: // a worker that made an earlier deployment may not know the name
 			return live.Name + " is not running", true
-		case running != "" && digestOf(running) != digestOf(live.Artifact):
+		case running != "" && artifactDigest(running) != artifactDigest(live.Artifact):
 			return live.Name + " runs " + events.ShortArtifact(running) + " instead", true
 		}
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// What runs is compared with what is recorded, and people are told only of what
-// stays otherwise.
-func TestDriftIsToldWhenItStays(t *testing.T) {
+// Workers' reports are compared with the record, and only lasting differences are
+// reported.
+func TestDrift_ReportedAfterGracePeriod(t *testing.T) {
 	const v1, v2 = "sha256:1111111111111111", "sha256:2222222222222222"
 	good := events.TargetInfo{Artifact: v1, Run: "r1", Instances: 2, Healthy: 2}
 	twoNames := func(v *events.EnvironmentView) {
@@ -47,7 +47,7 @@ func TestDriftIsToldWhenItStays(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newWorkerList()
+				l := newWorkerRegistry()
 				v := events.EnvironmentView{Name: "live", Artifact: v1, Run: "r1", At: new(time.Now().Add(-time.Hour))}
 				if c.record != nil {
 					c.record(&v)
@@ -56,25 +56,25 @@ func TestDriftIsToldWhenItStays(t *testing.T) {
 					c.sees.Environment = "production"
 				}
 				hello := func(sees events.TargetInfo) {
-					l.hello("default", events.Hello{Worker: "w/1", Kinds: []string{"deploy"}, Targets: []events.TargetInfo{sees}})
+					l.recordHello("default", events.Hello{Worker: "w/1", Kinds: []string{"deploy"}, Targets: []events.TargetInfo{sees}})
 				}
 				for i := range 10 { // 90 seconds
 					hello(c.sees)
-					if got := l.drift("production", &v); i < 6 && got != "" {
+					if got := l.describeDrift("production", &v); i < 6 && got != "" {
 						t.Fatalf("told after %d s: %s", 10*i, got)
 					}
 					time.Sleep(10 * time.Second)
 				}
-				if got := l.drift("production", &v); got != c.want {
+				if got := l.describeDrift("production", &v); got != c.want {
 					t.Errorf("got %q, want %q", got, c.want)
 				}
-				c.sees.Instances++ // something goes on there
+				c.sees.Instances++ // a change restarts the grace period
 				hello(c.sees)
-				if got := l.drift("production", &v); got != "" {
+				if got := l.describeDrift("production", &v); got != "" {
 					t.Errorf("after a change: %q", got)
 				}
-				time.Sleep(time.Hour) // the worker is away
-				if got := l.drift("production", &v); got != "" {
+				time.Sleep(time.Hour) // the worker times out
+				if got := l.describeDrift("production", &v); got != "" {
 					t.Errorf("without a worker: %q", got)
 				}
 			})
@@ -82,16 +82,16 @@ func TestDriftIsToldWhenItStays(t *testing.T) {
 	}
 }
 
-func TestOneWorkerThatSeesWhatIsDeployedIsEnough(t *testing.T) {
+func TestDrift_NoneIfAnyWorkerMatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newWorkerList()
+		l := newWorkerRegistry()
 		v := events.EnvironmentView{Artifact: "sha256:1", At: new(time.Now().Add(-time.Hour))}
 		for range 10 {
-			l.hello("default", events.Hello{Worker: "old/1", Targets: []events.TargetInfo{{Environment: "production", Artifact: "sha256:0", Instances: 1, Healthy: 1}}})
-			l.hello("default", events.Hello{Worker: "present/1", Targets: []events.TargetInfo{{Environment: "production", Artifact: "sha256:1", Instances: 1, Healthy: 1}}})
+			l.recordHello("default", events.Hello{Worker: "old/1", Targets: []events.TargetInfo{{Environment: "production", Artifact: "sha256:0", Instances: 1, Healthy: 1}}})
+			l.recordHello("default", events.Hello{Worker: "present/1", Targets: []events.TargetInfo{{Environment: "production", Artifact: "sha256:1", Instances: 1, Healthy: 1}}})
 			time.Sleep(10 * time.Second)
 		}
-		if got := l.drift("production", &v); got != "" {
+		if got := l.describeDrift("production", &v); got != "" {
 			t.Errorf("got %q", got)
 		}
 	})

@@ -17,7 +17,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-const definitions = `apiVersion: penstock/v1
+const baseDefinitionsYAML = `apiVersion: penstock/v1
 kind: TaskKind
 metadata: {name: noop}
 spec: {runs: once}
@@ -52,35 +52,35 @@ spec:
   permissions: [{roles: [managers], allow: [run.approve, run.read, event.publish]}]
 `
 
-// stand is a real engine with an administrator.
-type stand struct {
+// testEngine is a real engine with an administrator's connection.
+type testEngine struct {
 	*testing.T
-	stop  context.CancelFunc
-	ended chan error
-	admin *nats.Conn
-	asked sync.Map // the requests so far, by subject and content
+	stop         context.CancelFunc
+	runErr       chan error
+	admin        *nats.Conn
+	sentRequests sync.Map // by subject and content
 }
 
-func newStand(t *testing.T) *stand {
-	s := standIn(t, t.TempDir())
-	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: definitions}}}, nil)
+func newTestEngine(t *testing.T) *testEngine {
+	s := startTestEngine(t, t.TempDir())
+	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: baseDefinitionsYAML}}}, nil)
 	return s
 }
 
-// standIn is an engine with a data directory.
-func standIn(t *testing.T, dir string) *stand {
+// startTestEngine starts an engine in a data directory, without definitions.
+func startTestEngine(t *testing.T, dir string) *testEngine {
 	e, err := engine.New(engine.Options{Dir: dir, Owned: true, Listen: "127.0.0.1:0", HTTP: "none", Sync: "lazy"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	s := &stand{T: t, stop: stop, ended: make(chan error, 1)}
-	go func() { s.ended <- e.Run(ctx) }()
-	t.Cleanup(s.end)
+	s := &testEngine{T: t, stop: stop, runErr: make(chan error, 1)}
+	go func() { s.runErr <- e.Run(ctx) }()
+	t.Cleanup(s.shutdown)
 	select {
 	case <-e.Ready():
-	case err := <-s.ended:
-		s.ended <- err
+	case err := <-s.runErr:
+		s.runErr <- err
 		t.Fatal(err)
 	case <-time.After(time.Minute):
 		t.Fatal("the engine does not get ready")
@@ -93,12 +93,12 @@ func standIn(t *testing.T, dir string) *stand {
 	return s
 }
 
-// end stops the engine and waits for it.
-func (s *stand) end() {
+// shutdown stops the engine and waits for it.
+func (s *testEngine) shutdown() {
 	s.stop()
 	select {
-	case err := <-s.ended:
-		s.ended <- err
+	case err := <-s.runErr:
+		s.runErr <- err
 		if err != nil {
 			s.Error(err)
 		}
@@ -107,10 +107,10 @@ func (s *stand) end() {
 	}
 }
 
-func (s *stand) connect(c bus.Credential) *nats.Conn {
+func (s *testEngine) connect(c bus.Credential) *nats.Conn {
 	s.Helper()
-	// As every client does, it tries again: a worker is disconnected when its
-	// permissions change, which may be while it connects.
+	// Retry like a real client: a worker is disconnected when its permissions change,
+	// which may happen while it connects.
 	var nc *nats.Conn
 	err := errors.New("not tried")
 	for deadline := time.Now().Add(30 * time.Second); err != nil && time.Now().Before(deadline); {
@@ -123,8 +123,8 @@ func (s *stand) connect(c bus.Credential) *nats.Conn {
 	return nc
 }
 
-// ask gives the answer to a request.
-func (s *stand) ask(nc *nats.Conn, subject string, req any) events.Answer {
+// request sends a request and returns the response.
+func (s *testEngine) request(nc *nats.Conn, subject string, req any) events.Answer {
 	s.Helper()
 	p, ok := req.(json.RawMessage)
 	if !ok {
@@ -133,8 +133,8 @@ func (s *stand) ask(nc *nats.Conn, subject string, req any) events.Answer {
 			s.Fatal(err)
 		}
 	}
-	// As every client does, it asks again: a worker whose permissions change is
-	// disconnected for a moment, and the answer may be under way just then.
+	// Retry like a real client: a worker whose permissions change is briefly
+	// disconnected, which can lose the response.
 	var m *nats.Msg
 	err, tries := errors.New("not asked"), 0
 	for deadline := time.Now().Add(30 * time.Second); err != nil && time.Now().Before(deadline); tries++ {
@@ -147,16 +147,16 @@ func (s *stand) ask(nc *nats.Conn, subject string, req any) events.Answer {
 	if err := json.Unmarshal(m.Data, &a); err != nil {
 		s.Fatal(err)
 	}
-	if _, repeat := s.asked.Swap(subject+string(p), true); !repeat && tries > 1 && a.Status == events.StatusAlready {
-		a.Status = events.StatusApplied // by the try whose answer was lost
+	if _, repeat := s.sentRequests.Swap(subject+string(p), true); !repeat && tries > 1 && a.Status == events.StatusAlready {
+		a.Status = events.StatusApplied // by the attempt whose response was lost
 	}
 	return a
 }
 
-// asAdmin asks as the administrator, who is not refused.
-func (s *stand) asAdmin(verb string, req, result any) {
+// asAdmin sends a request as the administrator and fails the test if it is rejected.
+func (s *testEngine) asAdmin(verb string, req, result any) {
 	s.Helper()
-	a := s.ask(s.admin, events.AdminSubject("admin", verb), req)
+	a := s.request(s.admin, events.AdminSubject("admin", verb), req)
 	if a.Status != events.StatusApplied && a.Status != events.StatusAlready {
 		s.Fatalf("%s: %+v", verb, a)
 	}
@@ -167,14 +167,14 @@ func (s *stand) asAdmin(verb string, req, result any) {
 	}
 }
 
-func (s *stand) add(kind, name, pool string) (c bus.Credential) {
+func (s *testEngine) addPrincipal(kind, name, pool string) (c bus.Credential) {
 	s.Helper()
 	s.asAdmin(events.VerbAuthAdd, events.AddPrincipal{Kind: kind, Name: name, Pool: pool}, &c)
 	return c
 }
 
-// until waits until an event about an incoming event with this id is told.
-func (s *stand) until(id string) {
+// awaitEventRecorded waits until the incoming event with this ID has been processed.
+func (s *testEngine) awaitEventRecorded(id string) {
 	s.Helper()
 	q := events.ReadEvents{Types: []string{"event.*"}, Wait: 1000}
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); {
@@ -190,20 +190,20 @@ func (s *stand) until(id string) {
 	s.Fatalf("of the event %s nothing is recorded, though it was acknowledged", id)
 }
 
-func event(id, more string) json.RawMessage {
+func cloudEventJSON(id, more string) json.RawMessage {
 	return json.RawMessage(`{"specversion":"1.0","id":"` + id + `","source":"ci","type":"org.example.go"` + more + `}`)
 }
 
-func TestAPersonCannotTakeThePlaceOfAPublishersEvent(t *testing.T) {
+func TestPublish_UserCannotImpersonatePublisher(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	ci := s.connect(s.add("publisher", "ci", ""))
-	marta := s.connect(s.add("user", "marta", ""))
-	if a := s.ask(marta, events.UserSubject("marta", events.VerbPublish), event("b100", `,"data":{"commit":"claimed"}`)); a.Status != events.StatusApplied {
+	s := newTestEngine(t)
+	ci := s.connect(s.addPrincipal("publisher", "ci", ""))
+	marta := s.connect(s.addPrincipal("user", "marta", ""))
+	if a := s.request(marta, events.UserSubject("marta", events.VerbPublish), cloudEventJSON("b100", `,"data":{"commit":"claimed"}`)); a.Status != events.StatusApplied {
 		t.Fatalf("%+v", a)
 	}
-	s.until("b100")
-	if err := ci.Publish(events.IngressSubject("default", "ci", "", "org.example.go"), event("b100", `,"data":{"commit":"own"}`)); err != nil {
+	s.awaitEventRecorded("b100")
+	if err := ci.Publish(events.IngressSubject("default", "ci", "", "org.example.go"), cloudEventJSON("b100", `,"data":{"commit":"own"}`)); err != nil {
 		t.Fatal(err)
 	}
 	by := map[any]events.RunView{}
@@ -226,48 +226,48 @@ func TestAPersonCannotTakeThePlaceOfAPublishersEvent(t *testing.T) {
 		if len(r.Waiting) != 1 {
 			t.Fatalf("%+v", r)
 		}
-		a := s.ask(marta, events.UserSubject("marta", events.VerbDecide), events.Decide{ID: commit, Run: r.ID, Decision: events.Approve, Content: r.Waiting[0].Content})
+		a := s.request(marta, events.UserSubject("marta", events.VerbDecide), events.Decide{ID: commit, Run: r.ID, Decision: events.Approve, Content: r.Waiting[0].Content})
 		if a.Status != want {
 			t.Errorf("marta approves the run of %s: %+v, want %s", commit, a, want)
 		}
 	}
 }
 
-func TestAnEventWhoseIDSomebodyElseUsedIsStored(t *testing.T) {
+func TestPublish_StoresEventWithCollidingID(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	other := s.connect(s.add("publisher", "mallory", ""))
+	s := newTestEngine(t)
+	other := s.connect(s.addPrincipal("publisher", "mallory", ""))
 	m := nats.NewMsg(events.IngressSubject("default", "mallory", "x", "y"))
 	m.Header.Set("Nats-Msg-Id", events.MessageID(events.DefaultTenant, "user:admin\x00ci", "7"))
 	if _, err := other.RequestMsg(m, 10*time.Second); err != nil {
 		t.Fatal(err)
 	}
-	s.asAdmin(events.VerbPublish, event("7", ""), nil)
-	s.until("7")
+	s.asAdmin(events.VerbPublish, cloudEventJSON("7", ""), nil)
+	s.awaitEventRecorded("7")
 }
 
-func TestAnEventWithAVeryLongSubjectIsStored(t *testing.T) {
+func TestPublish_StoresEventWithLongSubject(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	s.asAdmin(events.VerbPublish, event("8", `,"subject":"`+strings.Repeat("x", 6000)+`"`), nil)
-	s.until("8")
-	s.asAdmin(events.VerbPublish, event("9", ""), nil)
-	s.until("9")
-	a := s.ask(s.admin, events.AdminSubject("admin", events.VerbPublish), json.RawMessage(`{"specversion":"1.0","id":"10","source":"ci","type":"`+strings.Repeat("t", 300)+`"}`))
+	s := newTestEngine(t)
+	s.asAdmin(events.VerbPublish, cloudEventJSON("8", `,"subject":"`+strings.Repeat("x", 6000)+`"`), nil)
+	s.awaitEventRecorded("8")
+	s.asAdmin(events.VerbPublish, cloudEventJSON("9", ""), nil)
+	s.awaitEventRecorded("9")
+	a := s.request(s.admin, events.AdminSubject("admin", events.VerbPublish), json.RawMessage(`{"specversion":"1.0","id":"10","source":"ci","type":"`+strings.Repeat("t", 300)+`"}`))
 	if a.Code != events.CodeInvalid || !strings.Contains(a.Reason, "255") {
 		t.Errorf("%+v", a)
 	}
 }
 
-func TestWhySaysWhereATaskStands(t *testing.T) {
+func TestWhy_ShowsTaskProgress(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
+	s := newTestEngine(t)
 	var r events.RunView
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "1", Workflow: "pooled"}, &r)
-	w, task := s.connect(s.add("worker", "good", "trusted")), r.Tasks[0].ID
+	w, task := s.connect(s.addPrincipal("worker", "good", "trusted")), r.Tasks[0].ID
 	tells := func(verb string, req any) {
 		t.Helper()
-		if a := s.ask(w, events.WorkerSubject("default", "trusted", "good", verb), req); a.Status != events.StatusApplied {
+		if a := s.request(w, events.WorkerSubject("default", "trusted", "good", verb), req); a.Status != events.StatusApplied {
 			t.Fatalf("%s: %+v", verb, a)
 		}
 	}
@@ -280,26 +280,26 @@ func TestWhySaysWhereATaskStands(t *testing.T) {
 	}
 }
 
-func TestAWorkerTakesAndReportsOnlyWhatIsItsOwn(t *testing.T) {
+func TestWorker_LimitedToOwnPoolAndTasks(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
+	s := newTestEngine(t)
 	var r events.RunView
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "1", Workflow: "pooled"}, &r)
-	low, trusted := s.connect(s.add("worker", "low", "lowtrust")), s.connect(s.add("worker", "good", "trusted"))
+	low, trusted := s.connect(s.addPrincipal("worker", "low", "lowtrust")), s.connect(s.addPrincipal("worker", "good", "trusted"))
 	start := events.StartRequest{Task: r.Tasks[0].ID, Run: r.ID, Worker: "w"}
-	if a := s.ask(low, events.WorkerSubject("default", "lowtrust", "low", events.VerbAttemptStart), start); a.Status != events.StatusRefused || a.Code != events.CodeDenied {
+	if a := s.request(low, events.WorkerSubject("default", "lowtrust", "low", events.VerbAttemptStart), start); a.Status != events.StatusRefused || a.Code != events.CodeDenied {
 		t.Errorf("a worker of another pool asks for the task: %+v", a)
 	}
 	subject := events.WorkerSubject("default", "trusted", "good", events.VerbAttemptStart)
-	if a := s.ask(trusted, subject, start); a.Status != events.StatusApplied && a.Status != events.StatusAlready {
+	if a := s.request(trusted, subject, start); a.Status != events.StatusApplied && a.Status != events.StatusAlready {
 		t.Errorf("a worker of its pool asks for the task: %+v", a)
 	}
 	long := events.FinishRequest{Task: "x", Run: r.ID, Worker: strings.Repeat("w", 200_000), Result: events.Result{Outcome: events.Succeeded}}
 	finish := events.WorkerSubject("default", "lowtrust", "low", events.VerbAttemptFinish)
-	if a := s.ask(low, finish, long); a.Code != events.CodeInvalid {
+	if a := s.request(low, finish, long); a.Code != events.CodeInvalid {
 		t.Errorf("a worker of a very long name: %+v", a)
 	}
-	if a := s.ask(low, finish, events.FinishRequest{Task: "x", Run: r.ID, Worker: "w", Result: events.Result{Outcome: events.Succeeded}}); a.Status != events.StatusStale {
+	if a := s.request(low, finish, events.FinishRequest{Task: "x", Run: r.ID, Worker: "w", Result: events.Result{Outcome: events.Succeeded}}); a.Status != events.StatusStale {
 		t.Errorf("the result of a task that there was not: %+v", a)
 	}
 	var list events.Records
@@ -309,20 +309,20 @@ func TestAWorkerTakesAndReportsOnlyWhatIsItsOwn(t *testing.T) {
 	}
 }
 
-func TestRequestsThatMakeNoSenseAreRefused(t *testing.T) {
+func TestHandle_RejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
+	s := newTestEngine(t)
 	for verb, req := range map[string]any{events.VerbList: events.ListRuns{Limit: -1}, events.VerbEvents: events.ReadEvents{Limit: -1},
 		events.VerbGet: events.GetRun{Run: strings.Repeat("r", 201)}, events.VerbDecide: json.RawMessage(`{"run":"a","decision":"approve","decision":"reject"}`)} {
-		if a := s.ask(s.admin, events.AdminSubject("admin", verb), req); a.Code != events.CodeInvalid {
+		if a := s.request(s.admin, events.AdminSubject("admin", verb), req); a.Code != events.CodeInvalid {
 			t.Errorf("%s: %+v", verb, a)
 		}
 	}
 }
 
-func TestReadersThatWaitKeepNeitherOthersNorTheEndWaiting(t *testing.T) {
+func TestLongPolls_DoNotBlockRequestsOrShutdown(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
+	s := newTestEngine(t)
 	var now events.EventPage
 	s.asAdmin(events.VerbEvents, events.ReadEvents{End: true}, &now)
 	body, err := json.Marshal(events.ReadEvents{After: now.Next + 1_000_000, Wait: 20_000})
@@ -339,7 +339,7 @@ func TestReadersThatWaitKeepNeitherOthersNorTheEndWaiting(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for range 8 { // more than one principal may have
+	for range 8 { // the requests beyond the limit per principal
 		m, err := answers.NextMsg(15 * time.Second)
 		if err != nil {
 			t.Fatalf("nobody is told that too many wait: %v", err)
@@ -352,43 +352,43 @@ func TestReadersThatWaitKeepNeitherOthersNorTheEndWaiting(t *testing.T) {
 	s.asAdmin(events.VerbServer, nil, nil)
 	s.stop()
 	select {
-	case err := <-s.ended:
-		s.ended <- err
-	case <-time.After(15 * time.Second): // they wait 20 s
+	case err := <-s.runErr:
+		s.runErr <- err
+	case <-time.After(15 * time.Second): // the long polls last 20s
 		t.Fatal("the engine waits for those who read")
 	}
 }
 
-func TestAnAdministratorCannotLockEverybodyOut(t *testing.T) {
+func TestRevoke_RejectsLastAdministrator(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
+	s := newTestEngine(t)
 	revoke := events.RevokePrincipal{Kind: bus.KindAdmin, Name: "admin"}
-	if a := s.ask(s.admin, events.AdminSubject("admin", events.VerbAuthRevoke), revoke); a.Code != events.CodeConflict || !strings.Contains(a.Reason, "penstock auth admin add") {
+	if a := s.request(s.admin, events.AdminSubject("admin", events.VerbAuthRevoke), revoke); a.Code != events.CodeConflict || !strings.Contains(a.Reason, "penstock auth admin add") {
 		t.Errorf("the only one: %+v", a)
 	}
-	ops := s.connect(s.add(bus.KindAdmin, "ops", ""))
+	ops := s.connect(s.addPrincipal(bus.KindAdmin, "ops", ""))
 	out := s.admin.StatusChanged(nats.RECONNECTING, nats.CLOSED)
-	s.asAdmin(events.VerbAuthRevoke, revoke, nil) // is answered, though it ends the connection
+	s.asAdmin(events.VerbAuthRevoke, revoke, nil) // gets a response, although it closes the connection
 	select {
 	case <-out:
 	case <-time.After(time.Minute):
 		t.Fatal("who was revoked is still connected")
 	}
-	if a := s.ask(ops, events.AdminSubject("ops", events.VerbAuthList), nil); a.Status != events.StatusApplied {
+	if a := s.request(ops, events.AdminSubject("ops", events.VerbAuthList), nil); a.Status != events.StatusApplied {
 		t.Errorf("the other one: %+v", a)
 	}
 }
 
-// After a restore the engine may have another key than the credentials of workers.
-func TestWhyNamesWorkersThatRefuseTheEnginesKey(t *testing.T) {
+// After a restore, the engine's key may differ from the one in workers' credentials.
+func TestWhy_NamesWorkersWithWrongTaskKey(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
+	s := newTestEngine(t)
 	var r events.RunView
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "1", Workflow: "pooled"}, &r)
-	w := s.connect(s.add("worker", "far", "trusted"))
+	w := s.connect(s.addPrincipal("worker", "far", "trusted"))
 	hello := events.WorkerSubject("default", "trusted", "far", events.VerbWorkerHello)
 	told := func(keys ...string) string {
-		if a := s.ask(w, hello, events.Hello{Worker: "w", Kinds: []string{"noop"}, TaskKeys: keys}); a.Status != events.StatusApplied {
+		if a := s.request(w, hello, events.Hello{Worker: "w", Kinds: []string{"noop"}, TaskKeys: keys}); a.Status != events.StatusApplied {
 			t.Fatalf("the hello: %+v", a)
 		}
 		var why events.WhyView

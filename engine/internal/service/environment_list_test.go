@@ -12,8 +12,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// idle lets ana start and read something else than what is deployed.
-const idle = `apiVersion: penstock/v1
+// unrelatedWorkflowYAML lets ana start and read only a workflow that deploys
+// nothing.
+const unrelatedWorkflowYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: idle}
 spec: {initial: done, states: {done: {final: succeeded}}}
@@ -26,33 +27,33 @@ spec:
   permissions: [{roles: [idler], allow: [run.start], workflows: [idle]}, {roles: [idler], allow: [environment.hold], environments: [place]}]
 `
 
-func TestTheListOfEnvironmentsSaysWhatRunsWaitsAndComes(t *testing.T) {
+func TestListEnvironments_ShowsDeploymentQueueAndFreeze(t *testing.T) {
 	t.Parallel()
-	s := standIn(t, t.TempDir())
-	d := s.deployer()
+	s := startTestEngine(t, t.TempDir())
+	d := s.newDeployWorker()
 	from, to := time.Now().UTC().AddDate(0, 0, 30).Truncate(24*time.Hour), time.Now().UTC().AddDate(0, 0, 32).Truncate(24*time.Hour)
-	labelled := strings.Replace(place, "metadata: {name: place}\nspec: {target: {local: {}}}",
+	labelled := strings.Replace(deployWorkflowYAML, "metadata: {name: place}\nspec: {target: {local: {}}}",
 		"metadata: {name: place, description: where shops are, labels: {service: shop}}\nspec: {target: {local: {}}, windows: {freeze: [{from: '"+
 			from.Format(time.DateOnly)+"', to: '"+to.AddDate(0, 0, -1).Format(time.DateOnly)+"', reason: year end}]}}", 1)
-	for name, text := range map[string]string{"place.yaml": labelled, "idle.yaml": idle} {
+	for name, text := range map[string]string{"place.yaml": labelled, "idle.yaml": unrelatedWorkflowYAML} {
 		var applied events.Applied
 		if d.asAdmin(events.VerbApply, events.Apply{ID: name, Files: []events.SourceFile{{Name: name, Content: text}}}, &applied); len(applied.Problems) > 0 {
 			t.Fatalf("%s", applied.Problems)
 		}
 	}
-	ana := d.connect(d.add("user", "ana", ""))
+	ana := d.connect(d.addPrincipal("user", "ana", ""))
 	var runs []string
 	for _, version := range []string{"1", "2", "3"} {
 		var r events.RunView
 		d.asAdmin(events.VerbStart, events.StartRun{ID: version, Workflow: "bring", Inputs: map[string]any{"version": version}}, &r)
 		if runs = append(runs, r.ID); version == "1" {
-			d.deploys(r.ID, version)
-			d.ran(version)
+			d.completeDeploy(r.ID, version)
+			d.awaitHistory(version)
 		} else if version == "2" {
-			d.waits(r.ID, "worker") // it has the lock before the next one asks
+			d.awaitWaitReason(r.ID, "worker") // it must get the lock before the next run starts
 		}
 	}
-	d.waits(runs[2], "lock")
+	d.awaitWaitReason(runs[2], "lock")
 
 	find := func(a events.Answer) events.EnvironmentView {
 		t.Helper()
@@ -67,8 +68,8 @@ func TestTheListOfEnvironmentsSaysWhatRunsWaitsAndComes(t *testing.T) {
 		return list.Environments[i]
 	}
 	e := events.EnvironmentView{}
-	for end := time.Now().Add(time.Minute); len(e.Queue) == 0 && time.Now().Before(end); { // the environment hears of it after the run has asked
-		e = find(d.stand.ask(d.admin, events.AdminSubject("admin", events.VerbEnvironments), nil))
+	for end := time.Now().Add(time.Minute); len(e.Queue) == 0 && time.Now().Before(end); { // the environment learns of the request asynchronously
+		e = find(d.testEngine.request(d.admin, events.AdminSubject("admin", events.VerbEnvironments), nil))
 	}
 	if e.Description != "where shops are" || !cmp.Equal(e.Labels, map[string]string{"service": "shop"}) || !cmp.Equal(e.May, []string{"hold", "free"}) {
 		t.Errorf("got %+v", e)
@@ -79,7 +80,7 @@ func TestTheListOfEnvironmentsSaysWhatRunsWaitsAndComes(t *testing.T) {
 	if e.Deployed == nil || e.Deployed.Title != "bring 1" || e.Deployed.StartedBy != "admin" || e.Holder != runs[1] || len(e.Queued) != 1 || e.Queued[0].Title != "bring 3" {
 		t.Errorf("deployed %+v, queued %+v", e.Deployed, e.Queued)
 	}
-	e = find(d.stand.ask(ana, events.UserSubject("ana", events.VerbEnvironments), nil))
+	e = find(d.testEngine.request(ana, events.UserSubject("ana", events.VerbEnvironments), nil))
 	if e.Deployed == nil || e.Deployed.Artifact != "1" || e.Deployed.Title != "" || len(e.Queued) != 0 || !cmp.Equal(e.May, []string{"hold"}) {
 		t.Errorf("ana sees %+v, %+v", e, e.Deployed)
 	}

@@ -15,23 +15,23 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// patience is how long the list of environments waits for what their runs know.
-// It is for times of trouble, too, when some of them cannot be read.
-const patience = 2 * time.Second
+// environmentListTimeout is how long the environment list waits for details from
+// runs. The list must also work during an outage, when some runs are unreadable.
+const environmentListTimeout = 2 * time.Second
 
-func (s *Service) environments(ctx context.Context, who Principal, _ none) (*events.Environments, error) {
-	reads := s.reads(who)
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (s *Service) listEnvironments(ctx context.Context, who Principal, _ emptyRequest) (*events.Environments, error) {
+	reads := s.runReadFilter(who)
+	ctx, cancel := context.WithTimeout(ctx, environmentListTimeout)
 	defer cancel()
-	list, err := each(s.o.Index.Environments(s.o.Definitions.Current()), func(name string) (events.EnvironmentView, error) {
-		v := s.environment(name)
+	list, err := parallelMap(s.o.Index.Environments(s.o.Definitions.Current()), func(name string) (events.EnvironmentView, error) {
+		v := s.describeEnvironment(name)
 		for _, do := range []string{workflows.ActEnvHold, workflows.ActEnvFree} {
-			if s.permits(who, do, workflows.EnvironmentOf(name)) {
+			if s.hasPermission(who, do, workflows.EnvironmentOf(name)) {
 				v.May = append(v.May, strings.TrimPrefix(do, "environment."))
 			}
 		}
-		s.tellRuns(ctx, name, &v, reads)
-		s.addVersions(&v, name)
+		s.addRunDetails(ctx, name, &v, reads)
+		s.addVersionStatus(&v, name)
 		return v, nil
 	})
 	if err != nil {
@@ -42,13 +42,13 @@ func (s *Service) environments(ctx context.Context, who Principal, _ none) (*eve
 	return &out, nil
 }
 
-// environment is one as people see it now.
-func (s *Service) environment(name string) events.EnvironmentView {
+// describeEnvironment returns the current view of an environment.
+func (s *Service) describeEnvironment(name string) events.EnvironmentView {
 	e := s.o.Index.Environment(name)
 	v := environmentView(name, e)
-	d := s.door(name, e)
-	v.Open, v.Closed, v.Until = d.Open, d.Reason, moment(d.Until)
-	v.Name, v.Undefined = s.called(name), s.o.Definitions.Current().Environments[name] == nil
+	d := s.admissionStatus(name, e)
+	v.Open, v.Closed, v.Until = d.Open, d.Reason, optionalTime(d.Until)
+	v.Name, v.Undefined = s.displayName(name), s.o.Definitions.Current().Environments[name] == nil
 	if def := s.o.Definitions.Current().Environments[name]; def != nil {
 		v.Description, v.Labels = def.Metadata.Description, def.Metadata.Labels
 		if f, ok := env.NextFreeze(def.Spec.Windows, time.UnixMilli(s.o.Partitions.OnWall())); ok {
@@ -59,40 +59,41 @@ func (s *Service) environment(name string) events.EnvironmentView {
 		v.Live = append(v.Live, artifactView(l.Artifact))
 	}
 	slices.SortStableFunc(v.Live, func(a, b events.ArtifactView) int { return strings.Compare(a.Name, b.Name) })
-	if t := s.workers.target(name, &v); t != nil {
+	if t := s.workers.findDeployedTarget(name, &v); t != nil {
 		v.Instances, v.Healthy, v.Restarts = t.Instances, t.Healthy, t.Restarts
 	}
-	v.Drift = s.workers.drift(name, &v)
+	v.Drift = s.workers.describeDrift(name, &v)
 	return v
 }
 
-// tellRuns adds what the runs know that an environment has to do with, as far as
-// they can be read.
-func (s *Service) tellRuns(ctx context.Context, name string, v *events.EnvironmentView, reads func(workflow string) bool) {
+// addRunDetails adds details from the runs that deployed to, wait for or have locked
+// an environment, as far as they are readable.
+func (s *Service) addRunDetails(ctx context.Context, name string, v *events.EnvironmentView, reads func(workflow string) bool) {
 	e := s.o.Index.Environment(name)
 	if e == nil {
 		return
 	}
-	v.Deployed = s.deploymentLog(ctx, name, e).deployedView(reads)
-	for _, id := range v.Queue[:min(len(v.Queue), maxQueued)] {
+	v.Deployed = s.newDeploymentLog(ctx, name, e).deployedView(reads)
+	for _, id := range v.Queue[:min(len(v.Queue), maxDescribedQueuedRuns)] {
 		if line, ok := s.o.Index.Run(id); ok && reads(line.Workflow) {
-			if r, _, err := s.last(ctx, line); err == nil && r.ID != "" {
+			if r, _, err := s.readLastRecord(ctx, line); err == nil && r.ID != "" {
 				v.Queued = append(v.Queued, r)
 			}
 		}
 	}
 	if line, ok := s.o.Index.Run(v.Holder); ok && line.Status == run.StatusDone {
-		if _, st, err := s.last(ctx, line); err == nil && st != nil {
+		if _, st, err := s.readLastRecord(ctx, line); err == nil && st != nil {
 			v.Kept = st.Kept[e.Name]
 		}
 	}
 }
 
-// maxQueued is how many runs of a queue are described.
-const maxQueued = 20
+// maxDescribedQueuedRuns is how many runs in a queue are described.
+const maxDescribedQueuedRuns = 20
 
-// runsLeft names the runs that use environments which a change removes.
-func (s *Service) runsLeft(changes []events.Definition, known func(string) string) (texts []string) {
+// removedEnvironmentWarnings returns warnings about the runs that use environments
+// that a change removes.
+func (s *Service) removedEnvironmentWarnings(changes []events.Definition, known func(string) string) (texts []string) {
 	for _, def := range changes {
 		if def.Kind != "Environment" || def.Change != "removed" {
 			continue
@@ -108,8 +109,8 @@ func (s *Service) runsLeft(changes []events.Definition, known func(string) strin
 	return texts
 }
 
-// door tells whether an environment lets anything in now.
-func (s *Service) door(name string, e *env.Environment) env.Door {
+// admissionStatus returns whether an environment is open for deployments now.
+func (s *Service) admissionStatus(name string, e *env.Environment) env.Door {
 	at := env.Environment{Name: name, Now: s.o.Partitions.OnWall()}
 	if e != nil {
 		at.Holds = slices.DeleteFunc(slices.Clone(e.Holds), func(h env.Hold) bool { return h.Until > 0 && h.Until <= at.Now })
@@ -117,14 +118,14 @@ func (s *Service) door(name string, e *env.Environment) env.Door {
 	return at.Door(s.o.Definitions.Current().Environments[name])
 }
 
-func moment(t time.Time) *time.Time {
+func optionalTime(t time.Time) *time.Time {
 	if t.IsZero() {
 		return nil
 	}
 	return new(t.UTC())
 }
 
-func milli(ms int64) *time.Time {
+func optionalTimeFromMillis(ms int64) *time.Time {
 	if ms == 0 {
 		return nil
 	}
@@ -137,16 +138,16 @@ func environmentView(name string, e *env.Environment) events.EnvironmentView {
 		return v
 	}
 	if h := e.Holder; h != nil {
-		v.Holder, v.Grant, v.Since = h.Run, h.Grant, milli(h.Since)
+		v.Holder, v.Grant, v.Since = h.Run, h.Grant, optionalTimeFromMillis(h.Since)
 	}
 	for _, q := range e.Queue {
 		v.Queue = append(v.Queue, q.Run)
 	}
 	for _, h := range e.Holds {
-		v.Holds = append(v.Holds, events.HoldView{ID: h.ID, By: h.By, Reason: h.Reason, At: *milli(h.At), Until: milli(h.Until)})
+		v.Holds = append(v.Holds, events.HoldView{ID: h.ID, By: h.By, Reason: h.Reason, At: *optionalTimeFromMillis(h.At), Until: optionalTimeFromMillis(h.Until)})
 	}
 	if d := e.Deployed; d != nil {
-		v.Artifact, v.Run, v.URL, v.At, v.Commit = d.Artifact, d.Run, d.URL, milli(d.At), d.Source.Commit
+		v.Artifact, v.Run, v.URL, v.At, v.Commit = d.Artifact, d.Run, d.URL, optionalTimeFromMillis(d.At), d.Source.Commit
 		if d.Artifact == "" { // it was stopped
 			v.URL = ""
 		}
@@ -155,7 +156,7 @@ func environmentView(name string, e *env.Environment) events.EnvironmentView {
 }
 
 func (s *Service) freeEnvironment(ctx context.Context, who Principal, req events.FreeEnvironment) (a events.Answer, err error) {
-	if err := s.mayWithOwner(who, workflows.ActEnvFree, req.Environment); err != nil {
+	if err := s.checkScopedPermission(who, workflows.ActEnvFree, req.Environment); err != nil {
 		return a, err
 	}
 	state, _, err := s.o.Owner.State(ctx, record.Environment, req.Environment)
@@ -164,73 +165,76 @@ func (s *Service) freeEnvironment(ctx context.Context, who Principal, req events
 	}
 	e, _ := state.(*env.Environment)
 	if e == nil && s.o.Definitions.Current().Environment(req.Environment) == nil {
-		return a, s.noEnvironment(req.Environment)
+		return a, s.environmentNotFound(req.Environment)
 	}
 	if e == nil {
-		return a, refuse(events.CodeConflict, "nobody holds the environment %s", s.called(req.Environment))
+		return a, requestErrorf(events.CodeConflict, "nobody holds the environment %s", s.displayName(req.Environment))
 	}
-	// Without a holder the environment itself knows whether this is a repeat, and it refuses who may not.
-	if h := e.Holder; h != nil && s.permits(who, workflows.ActEnvFree, workflows.EnvironmentOf(req.Environment)) {
-		st, err := s.lastState(ctx, h.Run)
+	// Without a holder or without permission, the environment itself detects a retry or
+	// denies the command.
+	if h := e.Holder; h != nil && s.hasPermission(who, workflows.ActEnvFree, workflows.EnvironmentOf(req.Environment)) {
+		st, err := s.loadRunState(ctx, h.Run)
 		if err != nil {
 			return a, err
 		}
 		if st != nil && !st.Done() {
-			return a, refuse(events.CodeConflict, "run %s holds the environment %s and goes on; cancel it first", h.Run, s.called(req.Environment))
+			return a, requestErrorf(events.CodeConflict, "run %s holds the environment %s and goes on; cancel it first", h.Run, s.displayName(req.Environment))
 		}
 	}
-	return s.command(ctx, who, record.Environment, req.Environment, record.Input{ID: who.Name + ":" + req.ID, Kind: record.InEnvFree,
+	return s.sendCommand(ctx, who, record.Environment, req.Environment, record.Input{ID: who.Name + ":" + req.ID, Kind: record.InEnvFree,
 		Hold: &events.HoldEnvironment{ID: req.ID, Environment: req.Environment, Reason: req.Reason}}), nil
 }
 
-// hold is the command that holds an environment, or takes holds away.
-func hold(kind string) func(*Service, context.Context, Principal, events.HoldEnvironment) (events.Answer, error) {
+// holdHandler returns the handler that sets or removes holds on an environment.
+func holdHandler(kind string) func(*Service, context.Context, Principal, events.HoldEnvironment) (events.Answer, error) {
 	return func(s *Service, ctx context.Context, who Principal, req events.HoldEnvironment) (a events.Answer, err error) {
-		if err := s.mayWithOwner(who, workflows.ActEnvHold, req.Environment); err != nil {
+		if err := s.checkScopedPermission(who, workflows.ActEnvHold, req.Environment); err != nil {
 			return a, err
 		}
-		if err := s.known(req.Environment); err != nil {
+		if err := s.checkEnvironmentExists(req.Environment); err != nil {
 			return a, err
 		}
-		return s.command(ctx, who, record.Environment, req.Environment, record.Input{ID: who.Name + ":" + req.ID, Kind: kind, Hold: &req}), nil
+		return s.sendCommand(ctx, who, record.Environment, req.Environment, record.Input{ID: who.Name + ":" + req.ID, Kind: kind, Hold: &req}), nil
 	}
 }
 
-// known refuses an environment that is neither defined nor was ever used.
-func (s *Service) known(environment string) error {
+// checkEnvironmentExists returns an error if an environment is not defined and was
+// never used.
+func (s *Service) checkEnvironmentExists(environment string) error {
 	if s.o.Index.Environment(environment) == nil && s.o.Definitions.Current().Environment(environment) == nil {
-		return s.noEnvironment(environment)
+		return s.environmentNotFound(environment)
 	}
 	return nil
 }
 
-func (s *Service) noEnvironment(name string) error {
-	return missing("environment", name, s.o.Definitions.Current().Environments)
+func (s *Service) environmentNotFound(name string) error {
+	return notFoundError("environment", name, s.o.Definitions.Current().Environments)
 }
 
-// missing refuses a name that is not among the definitions of a kind, and says which
-// one was probably meant.
-func missing[T any](kind, name string, defined map[string]T) error {
+// notFoundError returns the error for an undefined name, and suggests the closest
+// defined one.
+func notFoundError[T any](kind, name string, defined map[string]T) error {
 	near := workflows.Nearest(name, slices.Sorted(maps.Keys(defined)))
 	if near != "" {
 		near = "; did you mean " + near + "?"
 	}
-	return refuse(events.CodeNotFound, "there is no %s %q%s", kind, name, near)
+	return requestErrorf(events.CodeNotFound, "there is no %s %q%s", kind, name, near)
 }
 
-// mayWithOwner refuses what the environment itself would not: it does not know
-// the owner of the installation, and reads lines as widely as without one.
-func (s *Service) mayWithOwner(who Principal, action, environment string) error {
-	if s.o.Definitions.Owner() == "" || s.permits(who, action, workflows.EnvironmentOf(environment)) {
+// checkScopedPermission enforces the stricter permissions of an installation with an
+// owner. The environment cannot do that itself, because it does not know the owner
+// and always uses the broad legacy scope.
+func (s *Service) checkScopedPermission(who Principal, action, environment string) error {
+	if s.o.Definitions.Owner() == "" || s.hasPermission(who, action, workflows.EnvironmentOf(environment)) {
 		return nil
 	}
 	do := strings.TrimPrefix(action, "environment.") + " the environment"
 	if _, _, flag := workflows.CutFlagPlace(environment); flag && action == workflows.ActEnvHold {
 		do = "switch the flag"
 	}
-	return refuse(events.CodeDenied, "%s may not %s %s: %s", who.Name, do, s.called(environment), s.whyNot(who, action, workflows.EnvironmentOf(environment)))
+	return requestErrorf(events.CodeDenied, "%s may not %s %s: %s", who.Name, do, s.displayName(environment), s.denialReason(who, action, workflows.EnvironmentOf(environment)))
 }
 
 func (s *Service) breakGlass(ctx context.Context, who Principal, req events.BreakGlass) (events.Answer, error) {
-	return s.toRun(ctx, who, req.ID, &req.Run, record.Input{Kind: record.InBreakGlass, Glass: &req})
+	return s.sendRunCommand(ctx, who, req.ID, &req.Run, record.Input{Kind: record.InBreakGlass, Glass: &req})
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const shop = `apiVersion: penstock/v1
+const shopYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: ship}
 spec:
@@ -29,20 +29,23 @@ spec:
   breakGlass: {roles: [managers]}
 `
 
-// shipped starts a run that will enter the environment shop; ask asks as marta.
-func (s *stand) shipped() (run string, ask func(verb string, req any) events.Answer) {
+// startShopRun starts a run that will enter the environment shop. ask sends requests
+// as marta.
+func (s *testEngine) startShopRun() (run string, ask func(verb string, req any) events.Answer) {
 	s.Helper()
-	s.asAdmin(events.VerbApply, events.Apply{ID: "shop", Files: []events.SourceFile{{Name: "shop.yaml", Content: shop}}}, nil)
-	marta := s.connect(s.add("user", "marta", ""))
-	ask = func(verb string, req any) events.Answer { return s.ask(marta, events.UserSubject("marta", verb), req) }
+	s.asAdmin(events.VerbApply, events.Apply{ID: "shop", Files: []events.SourceFile{{Name: "shop.yaml", Content: shopYAML}}}, nil)
+	marta := s.connect(s.addPrincipal("user", "marta", ""))
+	ask = func(verb string, req any) events.Answer {
+		return s.request(marta, events.UserSubject("marta", verb), req)
+	}
 	var view events.RunView
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "s1", Workflow: "ship"}, &view)
 	return view.ID, ask
 }
 
-// waits waits until a run waits for something of a kind; for a lock, until it has
-// its place in the queue.
-func (s *stand) waits(run, what string) events.WaitReason {
+// awaitWaitReason waits until a run has a wait reason of the given kind. For a lock,
+// it also waits for the queue position.
+func (s *testEngine) awaitWaitReason(run, what string) events.WaitReason {
 	s.Helper()
 	var why events.WhyView
 	q := events.ReadEvents{Run: run, Wait: 100}
@@ -61,20 +64,20 @@ func (s *stand) waits(run, what string) events.WaitReason {
 	return events.WaitReason{}
 }
 
-// approve approves what a run waits for.
-func (s *stand) approve(run string, ask func(verb string, req any) events.Answer) {
+// approve approves a run's open approval.
+func (s *testEngine) approve(run string, ask func(verb string, req any) events.Answer) {
 	s.Helper()
-	r := s.waits(run, "approval")
+	r := s.awaitWaitReason(run, "approval")
 	a := ask(events.VerbDecide, events.Decide{ID: "a" + run, Run: run, State: r.State, Decision: events.Approve, Content: r.Content})
 	if a.Status != events.StatusApplied {
 		s.Fatalf("approve: %+v", a)
 	}
 }
 
-func TestAHoldKeepsARunOutUntilItsTimeIsOver(t *testing.T) {
+func TestHold_BlocksRunUntilExpiry(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	run, ask := s.shipped()
+	s := newTestEngine(t)
+	run, ask := s.startShopRun()
 	hold := events.HoldEnvironment{ID: "h1", Environment: "shop", Reason: "an incident", Until: time.Now().Add(time.Hour)}
 	if a := ask(events.VerbEnvHold, hold); a.Code != events.CodeDenied || !strings.Contains(a.Reason, "may not hold the environment shop") {
 		t.Errorf("marta: %+v", a)
@@ -86,23 +89,23 @@ func TestAHoldKeepsARunOutUntilItsTimeIsOver(t *testing.T) {
 		t.Errorf("the environments are %+v", e)
 	}
 	s.approve(run, ask)
-	if r := s.waits(run, "window"); !strings.Contains(r.Summary, "held by admin: an incident") || r.Place != 1 || r.Until == nil {
+	if r := s.awaitWaitReason(run, "window"); !strings.Contains(r.Summary, "held by admin: an incident") || r.Place != 1 || r.Until == nil {
 		t.Errorf("why says %+v", r)
 	}
 	s.asAdmin(events.VerbEnvHold, events.HoldEnvironment{ID: "h2", Environment: "shop", Until: time.Now().Add(2 * time.Second)}, nil)
 	s.asAdmin(events.VerbEnvUnhold, events.HoldEnvironment{ID: "u1", Environment: "shop", Hold: "h1"}, nil)
-	if r := s.waits(run, "worker"); r.Workers == nil || *r.Workers != 0 { // the environment has woken by itself
+	if r := s.awaitWaitReason(run, "worker"); r.Workers == nil || *r.Workers != 0 { // the hold expired without any further command
 		t.Errorf("why says %+v", r)
 	}
 }
 
-func TestBrokenGlassLetsARunPassAHold(t *testing.T) {
+func TestBreakGlass_BypassesHold(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	run, ask := s.shipped()
+	s := newTestEngine(t)
+	run, ask := s.startShopRun()
 	s.asAdmin(events.VerbEnvHold, events.HoldEnvironment{ID: "h1", Environment: "shop"}, nil)
 	s.approve(run, ask)
-	s.waits(run, "window")
+	s.awaitWaitReason(run, "window")
 	glass := events.BreakGlass{ID: "g1", Run: run, Environment: "shop", Reason: "the shop is down"}
 	if a := ask(events.VerbBreakGlass, glass); a.Status != events.StatusApplied {
 		t.Fatalf("%+v", a)
@@ -110,46 +113,46 @@ func TestBrokenGlassLetsARunPassAHold(t *testing.T) {
 	if a := ask(events.VerbBreakGlass, glass); a.Status != events.StatusAlready {
 		t.Errorf("a repeat: %+v", a)
 	}
-	s.waits(run, "worker")
+	s.awaitWaitReason(run, "worker")
 	if a := ask(events.VerbEnvUnhold, events.HoldEnvironment{ID: "u1", Environment: "shop"}); a.Code != events.CodeDenied {
 		t.Errorf("marta takes the hold away: %+v", a)
 	}
 }
 
-func TestDefinitionsThatOpenAnEnvironmentLetItsRunsIn(t *testing.T) {
+func TestApply_RemovingFreezeUnblocksRun(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	run, ask := s.shipped()
-	frozen := strings.Replace(shop, "  target: {local: {}}\n", "  target: {local: {}}\n  windows: {freeze: [{from: '2020-01-01', to: '2100-01-01', reason: for ever}]}\n", 1)
+	s := newTestEngine(t)
+	run, ask := s.startShopRun()
+	frozen := strings.Replace(shopYAML, "  target: {local: {}}\n", "  target: {local: {}}\n  windows: {freeze: [{from: '2020-01-01', to: '2100-01-01', reason: for ever}]}\n", 1)
 	s.asAdmin(events.VerbApply, events.Apply{ID: "frozen", Files: []events.SourceFile{{Name: "shop.yaml", Content: frozen}}}, nil)
 	s.approve(run, ask)
-	if r := s.waits(run, "window"); !strings.Contains(r.Summary, "frozen: for ever") {
+	if r := s.awaitWaitReason(run, "window"); !strings.Contains(r.Summary, "frozen: for ever") {
 		t.Errorf("why says %+v", r)
 	}
-	s.asAdmin(events.VerbApply, events.Apply{ID: "open", Files: []events.SourceFile{{Name: "shop.yaml", Content: shop}}}, nil)
-	s.waits(run, "worker")
+	s.asAdmin(events.VerbApply, events.Apply{ID: "open", Files: []events.SourceFile{{Name: "shop.yaml", Content: shopYAML}}}, nil)
+	s.awaitWaitReason(run, "worker")
 }
 
-func TestDefinitionsThatChangeARuleLetInWhoItKeptOut(t *testing.T) {
+func TestApply_RelaxingRuleUnblocksRun(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	run, ask := s.shipped()
-	strict := strings.Replace(shop, `run.workflow != ""`, `run.workflow == "other"`, 1)
+	s := newTestEngine(t)
+	run, ask := s.startShopRun()
+	strict := strings.Replace(shopYAML, `run.workflow != ""`, `run.workflow == "other"`, 1)
 	s.asAdmin(events.VerbApply, events.Apply{ID: "strict", Files: []events.SourceFile{{Name: "shop.yaml", Content: strict}}}, nil)
 	s.approve(run, ask)
-	if r := s.waits(run, "rule"); len(r.Rules) != 1 || r.Rules[0].Name != "named" || r.Rules[0].Value != false {
+	if r := s.awaitWaitReason(run, "rule"); len(r.Rules) != 1 || r.Rules[0].Name != "named" || r.Rules[0].Value != false {
 		t.Errorf("why says %+v", r)
 	}
-	s.asAdmin(events.VerbApply, events.Apply{ID: "mild", Files: []events.SourceFile{{Name: "shop.yaml", Content: shop}}}, nil)
-	s.waits(run, "worker")
+	s.asAdmin(events.VerbApply, events.Apply{ID: "mild", Files: []events.SourceFile{{Name: "shop.yaml", Content: shopYAML}}}, nil)
+	s.awaitWaitReason(run, "worker")
 }
 
-func TestWhyExplainsEveryRecordOfARun(t *testing.T) {
+func TestWhy_ExplainsEveryRecord(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	run, ask := s.shipped()
+	s := newTestEngine(t)
+	run, ask := s.startShopRun()
 	s.approve(run, ask)
-	s.waits(run, "worker")
+	s.awaitWaitReason(run, "worker")
 	var view events.RunView
 	s.asAdmin(events.VerbGet, events.GetRun{Run: run}, &view)
 	named := false
@@ -166,24 +169,24 @@ func TestWhyExplainsEveryRecordOfARun(t *testing.T) {
 	if !named {
 		t.Error("no record explains the environment's rule")
 	}
-	a := s.ask(s.admin, events.AdminSubject("admin", events.VerbWhy), events.GetRun{Run: run, At: view.Records + 100})
+	a := s.request(s.admin, events.AdminSubject("admin", events.VerbWhy), events.GetRun{Run: run, At: view.Records + 100})
 	if a.Code != events.CodeNotFound || !strings.Contains(a.Reason, "has the records 1 to") {
 		t.Errorf("a record that there is not: %+v", a)
 	}
 }
 
-func TestAnEnvironmentThatAnEndedRunKeepsIsSaidSoAndCanBeFreed(t *testing.T) {
+func TestFreeEnvironment_UnlocksAfterInconclusiveRun(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	first, ask := s.shipped()
+	s := newTestEngine(t)
+	first, ask := s.startShopRun()
 	s.approve(first, ask)
-	s.waits(first, "worker")
+	s.awaitWaitReason(first, "worker")
 	var r events.RunView
 	s.asAdmin(events.VerbGet, events.GetRun{Run: first}, &r)
-	worker := s.connect(s.add("worker", "w1", ""))
+	worker := s.connect(s.addPrincipal("worker", "w1", ""))
 	report := func(verb string, req any) {
 		t.Helper()
-		if a := s.ask(worker, events.WorkerSubject("default", "default", "w1", verb), req); a.Status != events.StatusApplied && a.Status != events.StatusAlready {
+		if a := s.request(worker, events.WorkerSubject("default", "default", "w1", verb), req); a.Status != events.StatusApplied && a.Status != events.StatusAlready {
 			t.Fatalf("%s: %+v", verb, a)
 		}
 	}
@@ -195,41 +198,42 @@ func TestAnEnvironmentThatAnEndedRunKeepsIsSaidSoAndCanBeFreed(t *testing.T) {
 	var second events.RunView
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "s2", Workflow: "ship"}, &second)
 	s.approve(second.ID, ask)
-	why := s.waits(second.ID, "lock")
+	why := s.awaitWaitReason(second.ID, "lock")
 	if why.Holder != first || !strings.Contains(why.Summary, "that run has ended and keeps it, because ship ended inconclusive") ||
 		!strings.Contains(strings.Join(why.Next, "\n"), "penstock environments free shop") {
 		t.Errorf("why says %+v", why)
 	}
 	s.asAdmin(events.VerbEnvFree, events.FreeEnvironment{ID: "f1", Environment: "shop", Reason: "looked at"}, nil)
-	s.waits(second.ID, "worker")
+	s.awaitWaitReason(second.ID, "worker")
 }
 
-// Who may not free an environment is told that, also while a run has it.
-func TestFreeingTakesAPermissionWhileARunGoesOn(t *testing.T) {
+// A user without permission gets a denial, not a conflict, even while a run has the
+// lock.
+func TestFreeEnvironment_ChecksPermissionFirst(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	run, ask := s.shipped()
+	s := newTestEngine(t)
+	run, ask := s.startShopRun()
 	s.approve(run, ask)
-	s.waits(run, "worker") // it has the lock
-	kim := s.connect(s.add("user", "kim", ""))
+	s.awaitWaitReason(run, "worker") // it has the lock
+	kim := s.connect(s.addPrincipal("user", "kim", ""))
 	for _, owned := range []bool{true, false} {
 		if !owned {
 			s.asAdmin(events.VerbOwner, events.NameOwner{None: true}, nil)
 		}
-		if a := s.ask(kim, events.UserSubject("kim", events.VerbEnvFree), events.FreeEnvironment{ID: "f", Environment: "shop"}); a.Code != events.CodeDenied {
+		if a := s.request(kim, events.UserSubject("kim", events.VerbEnvFree), events.FreeEnvironment{ID: "f", Environment: "shop"}); a.Code != events.CodeDenied {
 			t.Errorf("with an owner: %t: %+v", owned, a)
 		}
 	}
 }
 
-// Who removes an environment hears which runs use it, before and after.
-func TestRemovingAnEnvironmentNamesTheRunsThatUseIt(t *testing.T) {
+// Removing an environment warns about the runs that use it, in a dry run too.
+func TestApply_WarnsAboutRunsInRemovedEnvironment(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	run, ask := s.shipped()
+	s := newTestEngine(t)
+	run, ask := s.startShopRun()
 	s.approve(run, ask)
-	s.waits(run, "worker") // it has the lock
-	without, _, _ := strings.Cut(strings.Replace(shop, ", environment: shop", "", 1), "---")
+	s.awaitWaitReason(run, "worker") // it has the lock
+	without, _, _ := strings.Cut(strings.Replace(shopYAML, ", environment: shop", "", 1), "---")
 	for _, dry := range []bool{true, false} {
 		var applied events.Applied
 		s.asAdmin(events.VerbApply, events.Apply{ID: "gone", Prune: true, DryRun: dry, Files: []events.SourceFile{{Name: "shop.yaml", Content: without}}}, &applied)

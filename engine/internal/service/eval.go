@@ -10,17 +10,17 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// eval gives the value of an expression on a run that the principal may read.
-func (s *Service) eval(ctx context.Context, who Principal, req events.EvalRun) (*events.Evaluation, error) {
-	st, _, d, err := s.readState(ctx, who, req.Run)
+// evalExpression evaluates an expression on a run that the principal may read.
+func (s *Service) evalExpression(ctx context.Context, who Principal, req events.EvalRun) (*events.Evaluation, error) {
+	st, _, d, err := s.loadReadableRun(ctx, who, req.Run)
 	if err != nil {
 		return nil, err
 	}
 	if req.Environment != "" && d.Now.Environment(req.Environment) == nil {
-		return nil, s.noEnvironment(req.Environment)
+		return nil, s.environmentNotFound(req.Environment)
 	}
-	if req.Environment != "" && s.o.Definitions.Owner() != "" && !s.reader(who).Document(workflows.KindEnvironment, req.Environment) {
-		return nil, s.unread(who, workflows.KindEnvironment, req.Environment, "the configuration of "+req.Environment)
+	if req.Environment != "" && s.o.Definitions.Owner() != "" && !s.readAccess(who).Document(workflows.KindEnvironment, req.Environment) {
+		return nil, s.readDeniedError(who, workflows.KindEnvironment, req.Environment, "the configuration of "+req.Environment)
 	}
 	types := *d.Now
 	types.Kinds = d.Kinds
@@ -32,7 +32,7 @@ func (s *Service) eval(ctx context.Context, who Principal, req events.EvalRun) (
 		}
 		return &out, nil
 	}
-	if st, err = s.whole(ctx, st); err != nil {
+	if st, err = s.withFullResults(ctx, st); err != nil {
 		return nil, err
 	}
 	st = run.WithLiveVersions(st, p, func(name string) record.Values { return s.o.Index.Environment(d.Now.Known(name)).Scope() })

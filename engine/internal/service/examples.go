@@ -1,7 +1,6 @@
 package service
 
-// The table of operations has an example of each body and answer. Here is what several of
-// them share.
+// Example values that several rows of the Operations table share.
 
 type object = map[string]any
 

@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestAStoreWithoutALeaderIsBusyAndNoError(t *testing.T) {
+func TestErrorToAnswer_NoLeaderIsBusy(t *testing.T) {
 	for code, want := range map[jetstream.ErrorCode]string{
 		10008: events.StatusBusy, // temporarily unavailable: an election
 		10009: events.StatusBusy,
@@ -18,7 +18,7 @@ func TestAStoreWithoutALeaderIsBusyAndNoError(t *testing.T) {
 		10059: events.StatusError, // stream not found
 	} {
 		err := fmt.Errorf("records: %w", &jetstream.APIError{Code: 503, ErrorCode: code, Description: "as the server says it"})
-		if got := failure(err); got.Status != want {
+		if got := errorToAnswer(err); got.Status != want {
 			t.Errorf("error %d is answered %+v, want %s", code, got, want)
 		}
 	}

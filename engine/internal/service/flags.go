@@ -15,8 +15,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// flags lists the flags with what users get of each, and where.
-func (s *Service) flags(ctx context.Context, who Principal, _ none) (*events.Flags, error) {
+// handleListFlags returns every flag with its state in each environment.
+func (s *Service) handleListFlags(ctx context.Context, who Principal, _ emptyRequest) (*events.Flags, error) {
 	return &events.Flags{Flags: s.listFlags(ctx, who)}, nil
 }
 
@@ -30,22 +30,22 @@ func (s *Service) listFlags(ctx context.Context, who Principal) []events.FlagVie
 		}
 		for _, in := range slices.Sorted(maps.Keys(cat.Environments)) {
 			if cat.Called(in) == in {
-				v.Environments = append(v.Environments, s.flagPlace(who, cat, name, in))
+				v.Environments = append(v.Environments, s.flagEnvironmentView(who, cat, name, in))
 			}
 		}
-		v.Debt = s.debt(ctx, cat, def, v.Environments)
+		v.Debt = s.staleFlagReason(ctx, cat, def, v.Environments)
 		out = append(out, v)
 	}
 	return out
 }
 
-// flagPlace is a flag in an environment as people see it.
-func (s *Service) flagPlace(who Principal, cat *workflows.Catalog, flag, environment string) events.FlagPlaceView {
+// flagEnvironmentView returns the view of a flag in one environment.
+func (s *Service) flagEnvironmentView(who Principal, cat *workflows.Catalog, flag, environment string) events.FlagPlaceView {
 	place := cat.Known(workflows.FlagPlace(flag, environment))
 	at := flags.Place(cat, s.o.Index.Environment, flag, environment)
 	v := events.FlagPlaceView{Environment: environment, Share: at.Share, Run: at.Run}
 	if at.Run != "" {
-		v.Since = milli(at.At)
+		v.Since = optionalTimeFromMillis(at.At)
 	}
 	if e := s.o.Index.Environment(place); e != nil && e.Holder != nil {
 		v.Holder = e.Holder.Run
@@ -53,9 +53,9 @@ func (s *Service) flagPlace(who Principal, cat *workflows.Catalog, flag, environ
 		v.Unfinished = ok && line.Status == run.StatusDone
 	}
 	if at.Off != nil {
-		v.Off = &events.FlagOff{By: at.Off.By, Reason: at.Off.Reason, At: *milli(at.Off.At)}
+		v.Off = &events.FlagOff{By: at.Off.By, Reason: at.Off.Reason, At: *optionalTimeFromMillis(at.Off.At)}
 	}
-	if s.permits(who, workflows.ActEnvHold, workflows.EnvironmentOf(place)) {
+	if s.hasPermission(who, workflows.ActEnvHold, workflows.EnvironmentOf(place)) {
 		v.May = []string{"off"}
 		if v.Off != nil {
 			v.May = []string{"on"}
@@ -64,38 +64,39 @@ func (s *Service) flagPlace(who Principal, cat *workflows.Catalog, flag, environ
 	return v
 }
 
-// switchFlag is the command that switches a flag off or on.
-func switchFlag(kind string) func(*Service, context.Context, Principal, events.SwitchFlag) (events.Answer, error) {
+// switchFlagHandler returns the handler that turns a flag off or on.
+func switchFlagHandler(kind string) func(*Service, context.Context, Principal, events.SwitchFlag) (events.Answer, error) {
 	return func(s *Service, ctx context.Context, who Principal, req events.SwitchFlag) (a events.Answer, err error) {
 		place := workflows.FlagPlace(req.Flag, req.Environment)
 		if s.o.Index.Environment(place) == nil {
-			if err := s.flagIn(req.Flag, req.Environment); err != nil {
+			if err := s.checkFlagAndEnvironment(req.Flag, req.Environment); err != nil {
 				return a, err
 			}
 		}
-		if err := s.mayWithOwner(who, workflows.ActEnvHold, place); err != nil {
+		if err := s.checkScopedPermission(who, workflows.ActEnvHold, place); err != nil {
 			return a, err
 		}
-		return s.command(ctx, who, record.Environment, place, record.Input{ID: who.Name + ":" + req.ID, Kind: kind,
+		return s.sendCommand(ctx, who, record.Environment, place, record.Input{ID: who.Name + ":" + req.ID, Kind: kind,
 			Hold: &events.HoldEnvironment{ID: req.ID, Environment: place, Reason: req.Reason}}), nil
 	}
 }
 
-// flagIn refuses what is about a flag or an environment that is not defined.
-func (s *Service) flagIn(flag, environment string) error {
+// checkFlagAndEnvironment returns an error if the flag or the environment is not
+// defined.
+func (s *Service) checkFlagAndEnvironment(flag, environment string) error {
 	cat := s.o.Definitions.Current()
 	switch {
 	case cat.Flags[flag] == nil:
-		return missing("flag", flag, cat.Flags)
+		return notFoundError("flag", flag, cat.Flags)
 	case cat.Environments[environment] == nil:
-		return s.noEnvironment(environment)
+		return s.environmentNotFound(environment)
 	}
 	return nil
 }
 
-// flagEval tells what somebody gets of a flag, and why.
-func (s *Service) flagEval(ctx context.Context, _ Principal, req events.EvalFlag) (*events.FlagEvaluation, error) {
-	if err := s.flagIn(req.Flag, req.Environment); err != nil {
+// evalFlag returns the variant of a flag that a user gets, and why.
+func (s *Service) evalFlag(ctx context.Context, _ Principal, req events.EvalFlag) (*events.FlagEvaluation, error) {
+	if err := s.checkFlagAndEnvironment(req.Flag, req.Environment); err != nil {
 		return nil, err
 	}
 	user := flags.User{Context: map[string]any{}, Now: s.Now()}
@@ -104,7 +105,7 @@ func (s *Service) flagEval(ctx context.Context, _ Principal, req events.EvalFlag
 	}
 	user.Key, _ = user.Context["targetingKey"].(string)
 	a := s.o.Flags.In(req.Environment).Evaluate(ctx, req.Flag, user)
-	out := events.FlagEvaluation{Flag: a.Name, Reason: a.Reason, Error: a.Error, Why: cmp.Or(a.Problem(), whyFlag(a)) + rulesThatErr(ctx, a, user)}
+	out := events.FlagEvaluation{Flag: a.Name, Reason: a.Reason, Error: a.Error, Why: cmp.Or(a.Problem(), explainVariant(a)) + describeRuleErrors(ctx, a, user)}
 	if a.Variant != nil {
 		out.Variant = a.Variant.Name
 		if err := json.Unmarshal(a.Variant.Value, &out.Value); err != nil {
@@ -114,11 +115,11 @@ func (s *Service) flagEval(ctx context.Context, _ Principal, req events.EvalFlag
 	return &out, nil
 }
 
-// whyFlag says how somebody comes to a variant.
-func whyFlag(a flags.Answer) string {
+// explainVariant explains why a user gets a variant.
+func explainVariant(a flags.Answer) string {
 	switch {
 	case a.Off != nil:
-		return "everybody gets it: the flag was " + offText(a.Off.By, a.Off.Reason)
+		return "everybody gets it: the flag was " + formatSwitchedOff(a.Off.By, a.Off.Reason)
 	case a.Rule > 0:
 		rule := a.Rules[a.Rule-1].When
 		return fmt.Sprintf("%s holds (%s)", rule.Source, rule.Pos)
@@ -130,9 +131,9 @@ func whyFlag(a flags.Answer) string {
 	return fmt.Sprintf("the flag is released to %d %% of the users: the buckets below %d, and this user is in %d", a.Share, a.Share*(flags.Buckets/100), a.Bucket)
 }
 
-// rulesThatErr names the rules before the one that holds which cannot be evaluated:
-// nobody else learns of a misspelled name.
-func rulesThatErr(ctx context.Context, a flags.Answer, user flags.User) (text string) {
+// describeRuleErrors describes the rules before the matching one that cannot be
+// evaluated. This is the only place that reveals a misspelled name.
+func describeRuleErrors(ctx context.Context, a flags.Answer, user flags.User) (text string) {
 	if a.Off != nil {
 		return ""
 	}
@@ -147,4 +148,6 @@ func rulesThatErr(ctx context.Context, a flags.Answer, user flags.User) (text st
 	return text
 }
 
-func offText(by, reason string) string { return "switched off by " + by + prefixed(": ", reason) }
+func formatSwitchedOff(by, reason string) string {
+	return "switched off by " + by + prefixIfSet(": ", reason)
+}

@@ -8,7 +8,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const banner = `apiVersion: penstock/v1
+const bannerFlagYAML = `apiVersion: penstock/v1
 kind: Environment
 metadata: {name: shop, formerly: [place]}
 ---
@@ -29,17 +29,17 @@ spec:
   permissions: [{roles: [product], allow: [environment.hold], environments: ['*@shop']}, {roles: [reader], allow: [run.read]}]
 `
 
-func TestAFlagIsSwitchedOffAtOnceAndItIsKnownWhoDidIt(t *testing.T) {
+func TestFlagOff_IsImmediateAndAudited(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	s := standIn(t, dir)
+	s := startTestEngine(t, dir)
 	var applied events.Applied
-	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "banner.yaml", Content: banner}}}, &applied)
+	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "banner.yaml", Content: bannerFlagYAML}}}, &applied)
 	if applied.Text != "" {
 		t.Fatal(applied.Text)
 	}
 	ask := func(who, verb string, req any) events.Answer {
-		return s.ask(s.connect(s.add("user", who, "")), events.UserSubject(who, verb), req)
+		return s.request(s.connect(s.addPrincipal("user", who, "")), events.UserSubject(who, verb), req)
 	}
 	gets := func(want, why string) {
 		t.Helper()
@@ -76,13 +76,13 @@ func TestAFlagIsSwitchedOffAtOnceAndItIsKnownWhoDidIt(t *testing.T) {
 		}
 	}
 
-	s.end() // and an engine that begins knows it before it answers
-	s = standIn(t, dir)
+	s.shutdown() // a restarted engine must know the state before it serves requests
+	s = startTestEngine(t, dir)
 	gets("off", "everybody gets it: the flag was switched off by ana: it hides the menu")
 	s.asAdmin(events.VerbFlagOn, events.SwitchFlag{ID: "2", Flag: "banner", Environment: "shop"}, nil)
 	gets("on", "the flag is released to everybody")
 	for _, unknown := range []events.SwitchFlag{{ID: "3", Flag: "baner", Environment: "shop"}, {ID: "4", Flag: "banner", Environment: "shopp"}} {
-		if a := s.ask(s.admin, events.AdminSubject("admin", events.VerbFlagOff), unknown); a.Code != events.CodeNotFound {
+		if a := s.request(s.admin, events.AdminSubject("admin", events.VerbFlagOff), unknown); a.Code != events.CodeNotFound {
 			t.Errorf("%+v: %+v", unknown, a)
 		}
 	}
@@ -94,15 +94,15 @@ func TestAFlagIsSwitchedOffAtOnceAndItIsKnownWhoDidIt(t *testing.T) {
 	}
 }
 
-func TestANameThatNearlyFitsIsSuggested(t *testing.T) {
+func TestNotFound_SuggestsSimilarName(t *testing.T) {
 	t.Parallel()
-	s := standIn(t, t.TempDir())
-	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "banner.yaml", Content: banner}}}, nil)
-	li := s.connect(s.add("user", "li", ""))
-	if a := s.ask(li, events.UserSubject("li", events.VerbFlagOff), events.SwitchFlag{ID: "1", Flag: "baner", Environment: "shop"}); a.Reason != `there is no flag "baner"; did you mean banner?` {
+	s := startTestEngine(t, t.TempDir())
+	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "banner.yaml", Content: bannerFlagYAML}}}, nil)
+	li := s.connect(s.addPrincipal("user", "li", ""))
+	if a := s.request(li, events.UserSubject("li", events.VerbFlagOff), events.SwitchFlag{ID: "1", Flag: "baner", Environment: "shop"}); a.Reason != `there is no flag "baner"; did you mean banner?` {
 		t.Errorf("a flag that there is not: %+v", a)
 	}
-	if a := s.ask(li, events.UserSubject("li", events.VerbEnvOutput), events.ReadDeployed{Environment: "stagin"}); a.Reason != `there is no environment "stagin"; did you mean staging?` {
+	if a := s.request(li, events.UserSubject("li", events.VerbEnvOutput), events.ReadDeployed{Environment: "stagin"}); a.Reason != `there is no environment "stagin"; did you mean staging?` {
 		t.Errorf("an environment that there is not: %+v", a)
 	}
 }

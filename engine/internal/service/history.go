@@ -22,19 +22,19 @@ type deploymentLog struct {
 	name    string
 	state   *env.Environment // nil if the environment was never used
 	history *env.History
-	err     error // the first one; it ends every iteration
+	err     error // first error; it stops all iteration
 
 	bySeq    map[int64]record.DeploymentEntry
 	nextPage int
-	importer *importer
+	importer *legacyImporter
 	runs     map[string]*run.State
 }
 
-func (s *Service) deploymentLog(ctx context.Context, name string, state *env.Environment) *deploymentLog {
+func (s *Service) newDeploymentLog(ctx context.Context, name string, state *env.Environment) *deploymentLog {
 	h := state.Versions(s.o.Definitions.Current().Environment(name))
 	l := &deploymentLog{s: s, ctx: ctx, name: name, state: state, history: h, nextPage: h.Pages,
 		bySeq: map[int64]record.DeploymentEntry{}, runs: map[string]*run.State{}}
-	l.importer = &importer{log: l, next: replaced{d: h.Imported}, done: h.Imported == nil}
+	l.importer = &legacyImporter{log: l, next: replacedDeployment{deployment: h.Imported}, done: h.Imported == nil}
 	l.add(h.Recent)
 	return l
 }
@@ -81,7 +81,7 @@ func (l *deploymentLog) loadPage() error {
 	}
 	page, _ := state.(*env.Page)
 	if page == nil {
-		return fmt.Errorf("page %d of the history of %s is missing; run penstock audit verify --all", n, l.s.called(l.name))
+		return fmt.Errorf("page %d of the history of %s is missing; run penstock audit verify --all", n, l.s.displayName(l.name))
 	}
 	l.add(page.Deployments)
 	return nil
@@ -92,7 +92,7 @@ func (l *deploymentLog) runState(id string) (*run.State, error) {
 	if st, cached := l.runs[id]; cached {
 		return st, nil
 	}
-	st, err := l.s.lastState(l.ctx, id)
+	st, err := l.s.loadRunState(l.ctx, id)
 	if err == nil {
 		l.runs[id] = st
 	}
@@ -101,16 +101,16 @@ func (l *deploymentLog) runState(id string) (*run.State, error) {
 
 // listDeployments returns the history of an environment, newest first.
 func (s *Service) listDeployments(ctx context.Context, who Principal, req events.ReadHistory) (*events.History, error) {
-	if err := s.known(req.Environment); err != nil {
+	if err := s.checkEnvironmentExists(req.Environment); err != nil {
 		return nil, err
 	}
-	out := events.History{Environment: s.called(req.Environment), Deployments: []events.DeploymentView{}}
-	log, reads := s.deploymentLog(ctx, req.Environment, s.o.Index.Environment(req.Environment)), s.reads(who)
+	out := events.History{Environment: s.displayName(req.Environment), Deployments: []events.DeploymentView{}}
+	log, reads := s.newDeploymentLog(ctx, req.Environment, s.o.Index.Environment(req.Environment)), s.runReadFilter(who)
 	for d := range log.all() {
 		if !req.All && (d.LiveAt == 0 || d.Undone) {
 			continue
 		}
-		view, err := log.view(d, reads)
+		view, err := log.deploymentView(d, reads)
 		if err != nil {
 			return nil, err
 		}
@@ -121,23 +121,24 @@ func (s *Service) listDeployments(ctx context.Context, who Principal, req events
 	return &out, log.err
 }
 
-// view returns a deployment with what the reader may know about its run.
-func (l *deploymentLog) view(d record.DeploymentEntry, reads func(workflow string) bool) (events.DeploymentView, error) {
+// deploymentView returns a deployment with the details of its run that the caller
+// may read.
+func (l *deploymentLog) deploymentView(d record.DeploymentEntry, reads func(workflow string) bool) (events.DeploymentView, error) {
 	at := cmp.Or(d.LiveAt, d.StartedAt, d.EndedAt)
-	v := events.DeploymentView{ID: d.ID, Kind: d.Kind, Status: d.Status, Run: d.Run, URL: d.URL, StartedAt: milli(d.StartedAt), EndedAt: milli(d.EndedAt),
+	v := events.DeploymentView{ID: d.ID, Kind: d.Kind, Status: d.Status, Run: d.Run, URL: d.URL, StartedAt: optionalTimeFromMillis(d.StartedAt), EndedAt: optionalTimeFromMillis(d.EndedAt),
 		EndedBy: d.EndedBy, Served: d.ServedAt > 0}
 	if d.Kind == events.KindDeploy && d.Order != record.OrderNewer {
 		v.Order = d.Order
 	}
 	if at > 0 {
-		v.At = *milli(at)
+		v.At = *optionalTimeFromMillis(at)
 	}
 	if d.Restores != nil {
 		v.Restores = d.Restores.ID
 	}
 	for _, a := range d.Artifacts {
 		v.Artifacts = append(v.Artifacts, artifactView(a))
-		v.Marks = append(v.Marks, l.s.markViews(l.s.marksIn(l.name, a.Ref))...)
+		v.Marks = append(v.Marks, l.s.markViews(l.s.blockingMarks(l.name, a.Ref))...)
 	}
 	if len(d.Artifacts) > 0 {
 		first := v.Artifacts[0]
@@ -154,13 +155,13 @@ func (l *deploymentLog) view(d record.DeploymentEntry, reads func(workflow strin
 	if err != nil || st == nil || !reads(st.Workflow) {
 		return v, err
 	}
-	given, err := l.s.given(l.ctx, st, at)
+	given, err := l.s.approvalsAt(l.ctx, st, at)
 	v.Workflow, v.Title, v.StartedBy, v.Authors, v.ApprovedBy = st.Workflow, st.Title, st.RequestedBy, st.Authors, approvers(given, at)
 	if st.Visits[state] > 0 {
 		v.State = state
 	}
 	if v.Glass = st.GlassOf(l.name, at); v.Glass != nil {
-		v.Glass.Environment = l.s.called(l.name)
+		v.Glass.Environment = l.s.displayName(l.name)
 	}
 	return v, err
 }
@@ -181,7 +182,7 @@ func (l *deploymentLog) deployedView(reads func(workflow string) bool) *events.D
 			break
 		}
 	}
-	view, _ := l.view(entry, reads) // the rest is still useful if the run cannot be read
+	view, _ := l.deploymentView(entry, reads) // the rest is still useful if the run cannot be read
 	return &view
 }
 
@@ -201,8 +202,9 @@ func approvers(given []*run.Approval, at int64) (users []string) {
 	return users
 }
 
-// lastState is the state of a run, nil where it is not known any more.
-func (s *Service) lastState(ctx context.Context, id string) (*run.State, error) {
+// loadRunState returns the latest state of a run, or nil if the store no longer has
+// it.
+func (s *Service) loadRunState(ctx context.Context, id string) (*run.State, error) {
 	state, _, err := s.o.Owner.State(ctx, record.Run, id)
 	if err != nil {
 		return nil, err
@@ -211,13 +213,13 @@ func (s *Service) lastState(ctx context.Context, id string) (*run.State, error) 
 	return st, nil
 }
 
-// given are the approvals that a run had at a time. One that has begun again has
-// forgotten those that do not count any more; its records have them.
-func (s *Service) given(ctx context.Context, st *run.State, at int64) ([]*run.Approval, error) {
+// approvalsAt returns the approvals that a run had at a time. A retried run drops
+// the approvals that no longer count, so those are read from its records.
+func (s *Service) approvalsAt(ctx context.Context, st *run.State, at int64) ([]*run.Approval, error) {
 	if st.Ends == 0 || st.Ends == 1 && st.Done() {
 		return st.Given, nil
 	}
-	list, err := s.history(ctx, st.ID)
+	list, err := s.loadRunRecords(ctx, st.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -229,7 +231,7 @@ func (s *Service) given(ctx context.Context, st *run.State, at int64) ([]*run.Ap
 		if head.T > at {
 			continue
 		}
-		_, then, err := stateIn(e.Data)
+		_, then, err := decodeRunRecord(e.Data)
 		if err != nil {
 			return nil, err
 		}
@@ -238,8 +240,8 @@ func (s *Service) given(ctx context.Context, st *run.State, at int64) ([]*run.Ap
 	return st.Given, nil
 }
 
-// stateIn reads a record of a run, and the state of the run after it.
-func stateIn(data []byte) (*record.Record, *run.State, error) {
+// decodeRunRecord decodes a record of a run, and the run's state after it.
+func decodeRunRecord(data []byte) (*record.Record, *run.State, error) {
 	r, err := record.Decode(data)
 	if err != nil {
 		return nil, nil, err

@@ -10,12 +10,13 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// importer reconstructs the deployments that were stored in data format 1, newest
-// first. Every run knows what each of its deployments replaced, so the chain leads
-// from run to run. Where it ends, the artifacts that the environment remembers follow.
-type importer struct {
+// legacyImporter reconstructs the deployments that were stored in data format 1,
+// newest first. Every run knows what each of its deployments replaced, so the chain
+// leads from run to run. After it ends, the environment's list of successful
+// artifacts supplies the rest.
+type legacyImporter struct {
 	log  *deploymentLog
-	next replaced
+	next replacedDeployment
 	done bool
 
 	seq      int64 // of the next deployment
@@ -25,23 +26,23 @@ type importer struct {
 }
 
 // importNext adds at least one deployment to the log, or sets done.
-func (im *importer) importNext() error {
-	if im.next.d == nil {
-		im.importRemembered()
+func (im *legacyImporter) importNext() error {
+	if im.next.deployment == nil {
+		im.importSucceededArtifacts()
 		im.done = true
 		return nil
 	}
 	at := im.next
-	st, err := im.log.runState(at.d.Run)
+	st, err := im.log.runState(at.deployment.Run)
 	if err != nil {
 		return err
 	}
-	d := importedEntry(at.d)
-	im.next = replaced{}
+	d := importedEntry(at.deployment)
+	im.next = replacedDeployment{}
 	if st != nil {
 		d.Workflow = st.Workflow
-		if effect, i := at.by(st, im.log.name); effect != nil {
-			d.Path, im.next = effect.Path, replaced{effect.Before, st.ID, i}
+		if effect, i := at.findEffect(st, im.log.name); effect != nil {
+			d.Path, im.next = effect.Path, replacedDeployment{effect.Before, st.ID, i}
 			im.findRollback(&d, st, st.Effects[:i])
 		}
 	}
@@ -52,7 +53,7 @@ func (im *importer) importNext() error {
 // findRollback recognizes a rollback of an earlier release, which retried the run of
 // the older version, and the deployments that it reverted. earlier are the run's
 // effects before this deployment.
-func (im *importer) findRollback(d *record.DeploymentEntry, st *run.State, earlier []*run.Effect) {
+func (im *legacyImporter) findRollback(d *record.DeploymentEntry, st *run.State, earlier []*run.Effect) {
 	if im.restored != nil && st.StartedAt > im.restored.StartedAt {
 		d.Status = events.DeploymentRolledBack
 	} else {
@@ -66,7 +67,7 @@ func (im *importer) findRollback(d *record.DeploymentEntry, st *run.State, earli
 	}
 }
 
-func (im *importer) importRemembered() {
+func (im *legacyImporter) importSucceededArtifacts() {
 	for _, s := range im.log.state.Succeeded {
 		if s.At < im.newer.LiveAt {
 			im.add(importedEntry(&record.Deployment{Run: s.Run, Artifact: s.Artifact, At: s.At, Source: s.Source}))
@@ -74,8 +75,8 @@ func (im *importer) importRemembered() {
 	}
 }
 
-// add numbers a deployment and sets the status that it has today.
-func (im *importer) add(d record.DeploymentEntry) {
+// add numbers a deployment and sets its current status.
+func (im *legacyImporter) add(d record.DeploymentEntry) {
 	h := im.log.history
 	if slices.Contains(im.ids, d.ID) { // its run deployed the same artifact again later
 		d.ID = record.Derive(d.ID, fmt.Sprint(im.seq))
@@ -101,21 +102,21 @@ func importedEntry(d *record.Deployment) record.DeploymentEntry {
 	return entry
 }
 
-// replaced is a deployment that another one has replaced: the i-th effect of a run.
-type replaced struct {
-	d   *record.Deployment
-	run string
-	i   int
+// replacedDeployment is a deployment that was replaced by the i-th effect of a run.
+type replacedDeployment struct {
+	deployment *record.Deployment
+	run        string
+	i          int
 }
 
-// by finds the effect by which a run has made the deployment.
-func (r replaced) by(st *run.State, environment string) (*run.Effect, int) {
+// findEffect returns the effect with which st made the deployment, and its index.
+func (r replacedDeployment) findEffect(st *run.State, environment string) (*run.Effect, int) {
 	effects := st.Effects
-	if st.ID == r.run { // which has deployed more than once: what it replaced was earlier
+	if st.ID == r.run { // the run deployed more than once, so the replaced deployment is an earlier effect
 		effects = effects[:r.i]
 	}
 	for i, e := range slices.Backward(effects) {
-		if e.Deploys && e.Env == environment && e.Grant == r.d.Grant {
+		if e.Deploys && e.Env == environment && e.Grant == r.deployment.Grant {
 			return e, i
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-const place = `apiVersion: penstock/v1
+const deployWorkflowYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: bring}
 spec:
@@ -31,40 +31,42 @@ metadata: {name: place}
 spec: {target: {local: {}}}
 `
 
-// deployer does the deployments of a stand by hand.
-type deployer struct {
-	*stand
-	cred bus.Credential
-	ask  func(verb string, req any) events.Answer
+// fakeDeployWorker acts as the deploy worker of a test engine.
+type fakeDeployWorker struct {
+	*testEngine
+	cred     bus.Credential
+	asWorker func(verb string, req any) events.Answer
 }
 
-func (s *stand) deployer() *deployer {
-	s.asAdmin(events.VerbApply, events.Apply{ID: "place", Files: []events.SourceFile{{Name: "place.yaml", Content: place}}}, nil)
-	d := &deployer{stand: s, cred: s.add("worker", "w1", "")}
+func (s *testEngine) newDeployWorker() *fakeDeployWorker {
+	s.asAdmin(events.VerbApply, events.Apply{ID: "place", Files: []events.SourceFile{{Name: "place.yaml", Content: deployWorkflowYAML}}}, nil)
+	d := &fakeDeployWorker{testEngine: s, cred: s.addPrincipal("worker", "w1", "")}
 	nc := s.connect(d.cred)
-	d.ask = func(verb string, req any) events.Answer {
-		return s.ask(nc, events.WorkerSubject("default", "default", "w1", verb), req)
+	d.asWorker = func(verb string, req any) events.Answer {
+		return s.request(nc, events.WorkerSubject("default", "default", "w1", verb), req)
 	}
 	return d
 }
 
-// deploys does what a run waits for, and says that artifact is there now.
-func (d *deployer) deploys(run, artifact string) {
+// completeDeploy performs the deploy task that a run is waiting for, and reports
+// artifact as deployed.
+func (d *fakeDeployWorker) completeDeploy(run, artifact string) {
 	d.Helper()
-	d.waits(run, "worker")
+	d.awaitWaitReason(run, "worker")
 	var r events.RunView
 	d.asAdmin(events.VerbGet, events.GetRun{Run: run}, &r)
 	task := r.Tasks[len(r.Tasks)-1].ID
-	d.ask(events.VerbAttemptStart, events.StartRequest{Task: task, Run: run, Worker: "w"})
-	a := d.ask(events.VerbAttemptFinish, events.FinishRequest{Task: task, Run: run, Worker: "w", Result: events.Result{Outcome: events.Succeeded,
+	d.asWorker(events.VerbAttemptStart, events.StartRequest{Task: task, Run: run, Worker: "w"})
+	a := d.asWorker(events.VerbAttemptFinish, events.FinishRequest{Task: task, Run: run, Worker: "w", Result: events.Result{Outcome: events.Succeeded,
 		Outputs: map[string]any{"artifact": artifact, "previous": "", "url": "http://place", "instances": 1, "durationMs": 1}}})
 	if a.Status != events.StatusApplied {
 		d.Fatalf("%+v", a)
 	}
 }
 
-// ran are the artifacts of the history, newest first, once it begins with one.
-func (d *deployer) ran(newest string) (artifacts []string, h events.History) {
+// awaitHistory waits until newest is the latest deployment, and returns the history
+// and its artifacts, newest first.
+func (d *fakeDeployWorker) awaitHistory(newest string) (artifacts []string, h events.History) {
 	d.Helper()
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
 		d.asAdmin(events.VerbEnvHistory, events.ReadHistory{Environment: "place"}, &h)
@@ -78,21 +80,21 @@ func (d *deployer) ran(newest string) (artifacts []string, h events.History) {
 	return artifacts, h
 }
 
-func TestAnEnvironmentKnowsWhatRanThereAndCanBeStopped(t *testing.T) {
+func TestHistory_IncludesRetryAndStop(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	d := s.deployer()
+	s := newTestEngine(t)
+	d := s.newDeployWorker()
 	runs := map[string]string{}
 	for _, version := range []string{"v1", "v2"} {
 		var r events.RunView
 		s.asAdmin(events.VerbStart, events.StartRun{ID: version, Workflow: "bring", Inputs: map[string]any{"version": version}}, &r)
-		d.deploys(r.ID, version)
-		d.ran(version)
+		d.completeDeploy(r.ID, version)
+		d.awaitHistory(version)
 		runs[version] = r.ID
 	}
 	s.asAdmin(events.VerbRetry, events.RetryRun{ID: "back", Run: runs["v1"], From: "ship"}, nil)
-	d.deploys(runs["v1"], "v1")
-	got, h := d.ran("v1")
+	d.completeDeploy(runs["v1"], "v1")
+	got, h := d.awaitHistory("v1")
 	if diff := cmp.Diff(got, []string{"v1", "v2", "v1"}); diff != "" {
 		t.Fatalf("after a way back (-got +want):\n%s", diff)
 	}
@@ -100,9 +102,9 @@ func TestAnEnvironmentKnowsWhatRanThereAndCanBeStopped(t *testing.T) {
 		t.Errorf("the one before: %+v", v)
 	}
 
-	marta := s.connect(s.add("user", "marta", ""))
+	marta := s.connect(s.addPrincipal("user", "marta", ""))
 	stop := events.StopEnvironment{ID: "s1", Environment: "place", Reason: "holidays"}
-	if a := s.ask(marta, events.UserSubject("marta", events.VerbEnvStop), stop); a.Code != events.CodeDenied {
+	if a := s.request(marta, events.UserSubject("marta", events.VerbEnvStop), stop); a.Code != events.CodeDenied {
 		t.Errorf("marta stops it: %+v", a)
 	}
 	var r events.RunView
@@ -110,8 +112,8 @@ func TestAnEnvironmentKnowsWhatRanThereAndCanBeStopped(t *testing.T) {
 	if r.Workflow != "bring" || r.Title != "stop place" || r.Inputs["reason"] != "holidays" {
 		t.Errorf("the run that stops it: %+v", r)
 	}
-	d.deploys(r.ID, "")
-	if got, _ := d.ran(""); !slices.Equal(got, []string{"", "v1", "v2", "v1"}) {
+	d.completeDeploy(r.ID, "")
+	if got, _ := d.awaitHistory(""); !slices.Equal(got, []string{"", "v1", "v2", "v1"}) {
 		t.Errorf("after it was stopped: %q", got)
 	}
 	s.asAdmin(events.VerbGet, events.GetRun{Run: r.ID}, &r)
@@ -119,23 +121,23 @@ func TestAnEnvironmentKnowsWhatRanThereAndCanBeStopped(t *testing.T) {
 		t.Errorf("it ended %s", r.Outcome)
 	}
 	stop.ID = "s2"
-	if a := s.ask(s.admin, events.AdminSubject("admin", events.VerbEnvStop), stop); a.Code != events.CodeConflict || !strings.Contains(a.Reason, "nothing is deployed in place") {
+	if a := s.request(s.admin, events.AdminSubject("admin", events.VerbEnvStop), stop); a.Code != events.CodeConflict || !strings.Contains(a.Reason, "nothing is deployed in place") {
 		t.Errorf("stopped again: %+v", a)
 	}
 }
 
-func TestAWorkerTellsWhatRunsBesideIt(t *testing.T) {
+func TestWorker_ReportsTargetStatusAndOutput(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	d := s.deployer()
+	s := newTestEngine(t)
+	d := s.newDeployWorker()
 	var r events.RunView
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "v1", Workflow: "bring", Inputs: map[string]any{"version": "v1"}}, &r)
-	d.deploys(r.ID, "v1")
-	d.ran("v1")
+	d.completeDeploy(r.ID, "v1")
+	d.awaitHistory("v1")
 	hello := events.Hello{Worker: "w", Kinds: []string{"deploy"}, Slots: 1, Targets: []events.TargetInfo{
 		{Environment: "place", Run: r.ID, Instances: 2, Healthy: 1, Restarts: 7}, {Environment: "other", Run: "of another installation"}}}
 	var info, again events.ServerInfo
-	if a := d.ask(events.VerbWorkerHello, hello); json.Unmarshal(a.Result, &info) != nil || !slices.Equal(info.Deployed, []string{"place"}) || info.Installation == "" {
+	if a := d.asWorker(events.VerbWorkerHello, hello); json.Unmarshal(a.Result, &info) != nil || !slices.Equal(info.Deployed, []string{"place"}) || info.Installation == "" {
 		t.Errorf("the engine says %+v", info)
 	}
 	if s.asAdmin(events.VerbServer, nil, &again); again.Installation != info.Installation {
@@ -163,33 +165,33 @@ func TestAWorkerTellsWhatRunsBesideIt(t *testing.T) {
 	})
 	ask := events.ReadDeployed{Environment: "place", After: "here"}
 	var out events.DeployedOutput
-	for deadline := time.Now().Add(30 * time.Second); len(out.Chunks) == 0 && time.Now().Before(deadline); { // until it listens
-		a := s.ask(s.admin, events.AdminSubject("admin", events.VerbEnvOutput), ask)
+	for deadline := time.Now().Add(30 * time.Second); len(out.Chunks) == 0 && time.Now().Before(deadline); { // until the worker has subscribed
+		a := s.request(s.admin, events.AdminSubject("admin", events.VerbEnvOutput), ask)
 		_ = json.Unmarshal(a.Result, &out)
 	}
 	if len(out.Chunks) != 1 || out.Chunks[0].Text != "after here" || out.Next != "there" {
 		t.Errorf("the application has printed %+v", out)
 	}
 	s.asAdmin(events.VerbApply, events.Apply{ID: "moved", Files: []events.SourceFile{{Name: "place.yaml",
-		Content: strings.Replace(place, "spec: {target: {local: {}}}", "spec: {target: {kubernetes: {path: shop}}}", 1)}}}, nil)
-	if a := s.ask(s.admin, events.AdminSubject("admin", events.VerbEnvOutput), ask); !strings.Contains(a.Reason, "use kubectl logs") {
+		Content: strings.Replace(deployWorkflowYAML, "spec: {target: {local: {}}}", "spec: {target: {kubernetes: {path: shop}}}", 1)}}}, nil)
+	if a := s.request(s.admin, events.AdminSubject("admin", events.VerbEnvOutput), ask); !strings.Contains(a.Reason, "use kubectl logs") {
 		t.Errorf("of an application in Kubernetes: %+v", a)
 	}
 }
 
-func TestTheHistorySaysWhoBrokeTheGlass(t *testing.T) {
+func TestHistory_ShowsEmergencyOverride(t *testing.T) {
 	t.Parallel()
-	d := newStand(t).deployer()
+	d := newTestEngine(t).newDeployWorker()
 	d.asAdmin(events.VerbApply, events.Apply{ID: "glass", Files: []events.SourceFile{{Name: "place.yaml",
-		Content: strings.Replace(place, "spec: {target: {local: {}}}", "spec: {target: {local: {}}, breakGlass: {roles: [managers]}}", 1)}}}, nil)
+		Content: strings.Replace(deployWorkflowYAML, "spec: {target: {local: {}}}", "spec: {target: {local: {}}, breakGlass: {roles: [managers]}}", 1)}}}, nil)
 	var r events.RunView
 	d.asAdmin(events.VerbStart, events.StartRun{ID: "s", Workflow: "bring", Inputs: map[string]any{"version": "v1"}}, &r)
-	marta := d.connect(d.add("user", "marta", ""))
-	if a := d.stand.ask(marta, events.UserSubject("marta", events.VerbBreakGlass), events.BreakGlass{ID: "g", Run: r.ID, Environment: "place", Reason: "it burns"}); a.Status != events.StatusApplied {
+	marta := d.connect(d.addPrincipal("user", "marta", ""))
+	if a := d.testEngine.request(marta, events.UserSubject("marta", events.VerbBreakGlass), events.BreakGlass{ID: "g", Run: r.ID, Environment: "place", Reason: "it burns"}); a.Status != events.StatusApplied {
 		t.Fatalf("%+v", a)
 	}
-	d.deploys(r.ID, "v1")
-	if _, h := d.ran("v1"); len(h.Deployments) != 1 || h.Deployments[0].Glass == nil || h.Deployments[0].Glass.By != "marta" || h.Deployments[0].Glass.Reason != "it burns" {
+	d.completeDeploy(r.ID, "v1")
+	if _, h := d.awaitHistory("v1"); len(h.Deployments) != 1 || h.Deployments[0].Glass == nil || h.Deployments[0].Glass.By != "marta" || h.Deployments[0].Glass.Reason != "it burns" {
 		t.Errorf("the history is %+v", h)
 	}
 }

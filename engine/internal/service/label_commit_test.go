@@ -30,23 +30,23 @@ spec:
 
 func TestLabelCommit_IsShownButNotTrusted(t *testing.T) {
 	t.Parallel()
-	d := newStand(t).deployer()
+	d := newTestEngine(t).newDeployWorker()
 	d.asAdmin(events.VerbApply, events.Apply{ID: "labeled", Files: []events.SourceFile{{Name: "labeled.yaml", Content: labeledImage}}}, nil)
 	digest, commit := "sha256:"+strings.Repeat("1", 64), strings.Repeat("a", 40)
 	var r events.RunView
 	d.asAdmin(events.VerbStart, events.StartRun{ID: "r", Workflow: "labeled"}, &r)
-	d.waits(r.ID, "worker")
+	d.awaitWaitReason(r.ID, "worker")
 	d.asAdmin(events.VerbGet, events.GetRun{Run: r.ID}, &r)
-	d.ask(events.VerbAttemptStart, events.StartRequest{Task: r.Tasks[0].ID, Run: r.ID, Worker: "w"})
-	d.ask(events.VerbAttemptFinish, events.FinishRequest{Task: r.Tasks[0].ID, Run: r.ID, Worker: "w", Result: events.Result{Outcome: events.Succeeded,
+	d.asWorker(events.VerbAttemptStart, events.StartRequest{Task: r.Tasks[0].ID, Run: r.ID, Worker: "w"})
+	d.asWorker(events.VerbAttemptFinish, events.FinishRequest{Task: r.Tasks[0].ID, Run: r.ID, Worker: "w", Result: events.Result{Outcome: events.Succeeded,
 		Outputs: map[string]any{"image": "shop@" + digest, "digest": digest, "tag": "1", "size": 1, "platforms": []string{}, "commit": commit},
 		Facts:   map[string]any{events.FactLabelCommit: commit}}})
-	d.deploys(r.ID, digest)
+	d.completeDeploy(r.ID, digest)
 
-	if _, h := d.ran(digest); len(h.Deployments) != 1 || h.Deployments[0].Commit != commit || h.Deployments[0].Repository != "" {
+	if _, h := d.awaitHistory(digest); len(h.Deployments) != 1 || h.Deployments[0].Commit != commit || h.Deployments[0].Repository != "" {
 		t.Errorf("history: %+v", h.Deployments)
 	}
-	d.waits(r.ID, "rule")
+	d.awaitWaitReason(r.ID, "rule")
 	var list events.Environments
 	d.asAdmin(events.VerbEnvironments, nil, &list)
 	if !slices.ContainsFunc(list.Environments, func(e events.EnvironmentView) bool {

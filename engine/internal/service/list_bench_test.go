@@ -32,7 +32,7 @@ func BenchmarkList(b *testing.B) {
 	for i := range people {
 		people[i] = fmt.Sprint("user", i)
 	}
-	text := strings.ReplaceAll(listed, "PEOPLE", strings.Join(people, ", "))
+	text := strings.ReplaceAll(listBenchmarkYAML, "PEOPLE", strings.Join(people, ", "))
 	if _, err := conn.Request(b.Context(), events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: text}}}, nil); err != nil {
 		b.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func BenchmarkList(b *testing.B) {
 	}
 }
 
-const listed = `apiVersion: penstock/v1
+const listBenchmarkYAML = `apiVersion: penstock/v1
 kind: TaskKind
 metadata: {name: migrate}
 spec: {runs: once}

@@ -15,7 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const everyday = `apiVersion: penstock/v1
+const waitScenariosYAML = `apiVersion: penstock/v1
 kind: TaskKind
 metadata: {name: migrate}
 spec: {runs: once}
@@ -68,8 +68,8 @@ spec:
   permissions: [{roles: [managers], allow: [run.approve, run.read]}, {roles: [developers], allow: [run.read]}]
 `
 
-// into is a workflow that enters an environment.
-const into = `
+// enterEnvironmentYAML is a workflow that enters the environment ENV.
+const enterEnvironmentYAML = `
 ---
 apiVersion: penstock/v1
 kind: Workflow
@@ -82,16 +82,16 @@ spec:
     stopped: {final: failed}
 `
 
-// TestAListSaysWhatRunsDo has runs that wait for all sorts of things.
-func TestAListSaysWhatRunsDo(t *testing.T) {
+// TestListRuns_SummarizesStatus lists runs with every kind of wait reason.
+func TestListRuns_SummarizesStatus(t *testing.T) {
 	t.Parallel()
-	s := standIn(t, t.TempDir())
-	text := everyday
+	s := startTestEngine(t, t.TempDir())
+	text := waitScenariosYAML
 	for _, env := range []string{"frozen", "held", "busy"} {
-		text += strings.ReplaceAll(into, "ENV", env)
+		text += strings.ReplaceAll(enterEnvironmentYAML, "ENV", env)
 	}
 	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: text}}}, nil)
-	marta, ana := s.connect(s.add("user", "marta", "")), s.connect(s.add("user", "ana", ""))
+	marta, ana := s.connect(s.addPrincipal("user", "marta", "")), s.connect(s.addPrincipal("user", "ana", ""))
 	start := func(workflow string) string {
 		var v events.RunView
 		s.asAdmin(events.VerbStart, events.StartRun{ID: rand.Text(), Workflow: workflow}, &v)
@@ -99,7 +99,7 @@ func TestAListSaysWhatRunsDo(t *testing.T) {
 	}
 	s.asAdmin(events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "held", Reason: "database upgrade"}, nil)
 	first := start("into-busy")
-	s.settles(first, events.DoingWaits) // for a worker, with the lock
+	s.awaitActivity(first, events.DoingWaits) // for a worker, with the lock
 	paused := start("asks")
 	s.asAdmin(events.VerbPause, events.PauseRun{ID: "p", Run: paused, Reason: "lunch"}, nil)
 	ended := start("asks")
@@ -115,9 +115,9 @@ func TestAListSaysWhatRunsDo(t *testing.T) {
 		{ended, "", "done", "cancelled in state ask: cancelled by admin: too late"},
 	} {
 		if c.doing == events.DoingQueued {
-			s.waits(c.run, "lock") // its place in the queue is part of the text
+			s.awaitWaitReason(c.run, "lock") // its place in the queue is part of the text
 		}
-		v := s.settles(c.run, c.doing)
+		v := s.awaitActivity(c.run, c.doing)
 		if v.Status != c.status || !strings.HasPrefix(v.Short, c.short) || c.doing != "" && v.Since == nil || v.Steps == 0 || (v.Seats != nil) != (c.doing == events.DoingPeople) {
 			t.Errorf("%+v, want %+v", v, c)
 		}
@@ -140,7 +140,7 @@ func TestAListSaysWhatRunsDo(t *testing.T) {
 		t.Errorf("seats (-want +got):\n%s", d)
 	}
 	var me events.Me
-	if a := s.ask(ana, events.UserSubject("ana", events.VerbMe), nil); json.Unmarshal(a.Result, &me) != nil || len(me.Grants) != 1 {
+	if a := s.request(ana, events.UserSubject("ana", events.VerbMe), nil); json.Unmarshal(a.Result, &me) != nil || len(me.Grants) != 1 {
 		t.Fatalf("%+v", a)
 	}
 	me.Grants[0] = events.Grant{May: me.Grants[0].May}
@@ -149,7 +149,7 @@ func TestAListSaysWhatRunsDo(t *testing.T) {
 	}
 	for who, nc := range map[string]*nats.Conn{"marta": marta, "ana": ana} {
 		var list events.RunList
-		a := s.ask(nc, events.UserSubject(who, events.VerbList), events.ListRuns{Workflow: "asks", Status: "waiting"})
+		a := s.request(nc, events.UserSubject(who, events.VerbList), events.ListRuns{Workflow: "asks", Status: "waiting"})
 		if err := json.Unmarshal(a.Result, &list); err != nil || len(list.Runs) != 3 {
 			t.Fatalf("%s: %+v, %v", who, a, err)
 		}
@@ -161,12 +161,12 @@ func TestAListSaysWhatRunsDo(t *testing.T) {
 	}
 }
 
-// TestRunsAreFoundByWhatTheyAreAbout asks a page at a time, as programs do.
-func TestRunsAreFoundByWhatTheyAreAbout(t *testing.T) {
+// TestListRuns_Filters reads the results one page at a time, as clients do.
+func TestListRuns_Filters(t *testing.T) {
 	t.Parallel()
-	s := standIn(t, t.TempDir())
-	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: everyday + knows + strings.ReplaceAll(into, "ENV", "busy")}}}, nil)
-	people := map[string]*nats.Conn{"marta": s.connect(s.add("user", "marta", "")), "ana": s.connect(s.add("user", "ana", ""))}
+	s := startTestEngine(t, t.TempDir())
+	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: waitScenariosYAML + authorsRoleYAML + strings.ReplaceAll(enterEnvironmentYAML, "ENV", "busy")}}}, nil)
+	people := map[string]*nats.Conn{"marta": s.connect(s.addPrincipal("user", "marta", "")), "ana": s.connect(s.addPrincipal("user", "ana", ""))}
 	ids := map[string]string{}
 	for _, name := range []string{"into-busy 1", "asks 1", "into-busy 2", "asks 2"} {
 		var v events.RunView
@@ -174,7 +174,7 @@ func TestRunsAreFoundByWhatTheyAreAbout(t *testing.T) {
 		s.asAdmin(events.VerbStart, events.StartRun{ID: rand.Text(), Workflow: workflow}, &v)
 		ids[v.ID] = name
 		if name == "asks 1" {
-			a := s.ask(people["marta"], events.UserSubject("marta", events.VerbDecide), events.Decide{ID: "d", Run: v.ID, Decision: events.Approve, Content: v.Waiting[0].Content})
+			a := s.request(people["marta"], events.UserSubject("marta", events.VerbDecide), events.Decide{ID: "d", Run: v.ID, Decision: events.Approve, Content: v.Waiting[0].Content})
 			if a.Status != events.StatusApplied {
 				t.Fatalf("%+v", a)
 			}
@@ -199,7 +199,7 @@ func TestRunsAreFoundByWhatTheyAreAbout(t *testing.T) {
 		var found []string
 		for c.q.Limit = 1; ; {
 			var page events.RunList
-			a := s.ask(people[c.as], events.UserSubject(c.as, events.VerbList), c.q)
+			a := s.request(people[c.as], events.UserSubject(c.as, events.VerbList), c.q)
 			if err := json.Unmarshal(a.Result, &page); err != nil || len(page.Runs) > 1 {
 				t.Fatalf("%+v: %+v, %v", c.q, a, err)
 			}
@@ -219,7 +219,7 @@ func TestRunsAreFoundByWhatTheyAreAbout(t *testing.T) {
 			continue
 		}
 		said := events.Decide{ID: "a", Run: id, Decision: events.NameAuthors, Authors: []string{"jonas"}}
-		if a := s.ask(people["marta"], events.UserSubject("marta", events.VerbDecide), said); a.Status != events.StatusApplied {
+		if a := s.request(people["marta"], events.UserSubject("marta", events.VerbDecide), said); a.Status != events.StatusApplied {
 			t.Fatalf("%+v", a)
 		}
 		var page events.RunList
@@ -229,16 +229,17 @@ func TestRunsAreFoundByWhatTheyAreAbout(t *testing.T) {
 	}
 }
 
-// knows lets marta say who wrote a change.
-const knows = `---
+// authorsRoleYAML lets marta declare the authors of a change.
+const authorsRoleYAML = `---
 apiVersion: penstock/v1
 kind: Roles
 metadata: {name: knows}
 spec: {roles: {historian: {users: [marta]}}, permissions: [{roles: [historian], allow: [run.authors]}]}
 `
 
-// settles waits until a run does something, and gives it as a list shows it.
-func (s *stand) settles(run, doing string) events.RunView {
+// awaitActivity waits until a run's Doing field has the given value, and returns its
+// list entry.
+func (s *testEngine) awaitActivity(run, doing string) events.RunView {
 	s.Helper()
 	var last events.RunView
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {

@@ -12,20 +12,20 @@ import (
 )
 
 const (
-	// usualMeasures is the period where none is asked for.
-	usualMeasures = 90 * 24 * time.Hour
-	// longestMeasures is how far back there are any.
-	longestMeasures = broker.MeasuresAge
+	// defaultMeasuresPeriod is used if a request specifies no period.
+	defaultMeasuresPeriod = 90 * 24 * time.Hour
+	// maxMeasuresAge is how far back DORA metrics are available.
+	maxMeasuresAge = broker.MeasuresAge
 )
 
-// measures tells how deployments went, and where the time of changes went.
-func (s *Service) measures(ctx context.Context, who Principal, req events.ReadMeasures) (*events.Measures, error) {
-	q, err := s.measuresQuery(req)
+// getMeasures returns DORA metrics and a breakdown of lead time.
+func (s *Service) getMeasures(ctx context.Context, who Principal, req events.ReadMeasures) (*events.Measures, error) {
+	q, err := s.newMeasuresQuery(req)
 	if err != nil {
 		return nil, err
 	}
-	q.Reads = s.reads(who)
-	runs, pending, err := s.measuredRuns(ctx, time.Now().Add(answerWithin))
+	q.Reads = s.runReadFilter(who)
+	runs, pending, err := s.loadMeasuredRuns(ctx, time.Now().Add(pageTimeBudget))
 	if err != nil {
 		return nil, err
 	}
@@ -34,23 +34,23 @@ func (s *Service) measures(ctx context.Context, who Principal, req events.ReadMe
 	return &out, nil
 }
 
-func (s *Service) measuresQuery(req events.ReadMeasures) (q measures.Query, err error) {
+func (s *Service) newMeasuresQuery(req events.ReadMeasures) (q measures.Query, err error) {
 	now, cat := s.Now(), s.o.Definitions.Current()
 	q = measures.Query{From: req.From, To: req.To, ByWeek: req.By != "", Environment: req.Environment, Service: req.Service, Places: map[string]measures.Place{}}
 	if q.Zone, err = workflows.Zone(req.Zone); err != nil || req.Zone == "Local" {
-		return q, refuse(events.CodeInvalid, "there is no time zone %q; write one such as Europe/Stockholm", req.Zone)
+		return q, requestErrorf(events.CodeInvalid, "there is no time zone %q; write one such as Europe/Stockholm", req.Zone)
 	}
 	if q.To.IsZero() || q.To.After(now) {
 		q.To = now
 	}
 	if q.From.IsZero() {
-		q.From = q.To.Add(-usualMeasures)
+		q.From = q.To.Add(-defaultMeasuresPeriod)
 	}
-	if oldest := now.Add(-longestMeasures); q.From.Before(oldest) {
+	if oldest := now.Add(-maxMeasuresAge); q.From.Before(oldest) {
 		q.From = oldest
 	}
 	if !q.From.Before(q.To) {
-		return q, refuse(events.CodeInvalid, "the period ends before it begins, or more than %d days ago", longestMeasures/(24*time.Hour))
+		return q, requestErrorf(events.CodeInvalid, "the period ends before it begins, or more than %d days ago", maxMeasuresAge/(24*time.Hour))
 	}
 	service := req.Service == ""
 	for _, id := range s.o.Index.Environments(cat) {
@@ -62,10 +62,10 @@ func (s *Service) measuresQuery(req events.ReadMeasures) (q measures.Query, err 
 		q.Places[id], service = p, service || p.Service == req.Service
 	}
 	if _, known := q.Places[req.Environment]; req.Environment != "" && !known {
-		return q, s.noEnvironment(req.Environment)
+		return q, s.environmentNotFound(req.Environment)
 	}
 	if !service {
-		return q, refuse(events.CodeNotFound, "no environment has the label service: %s", cmp.Or(req.Service, `""`))
+		return q, requestErrorf(events.CodeNotFound, "no environment has the label service: %s", cmp.Or(req.Service, `""`))
 	}
 	return q, nil
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// succeeds waits until a run has ended, and checks that it succeeded.
-func (a *auditor) succeeds(run string) {
+// awaitSuccess waits until a run has finished, and checks that it succeeded.
+func (a *auditFixture) awaitSuccess(run string) {
 	a.Helper()
 	var r events.RunView
 	q := events.ReadEvents{Run: run, Wait: 100}
@@ -28,25 +28,25 @@ func (a *auditor) succeeds(run string) {
 
 func TestRollbackAndRestart_InMetricsAndAuditReport(t *testing.T) {
 	t.Parallel()
-	a := newAuditor(t)
-	a.release("v1")
-	a.release("v2")
-	a.ran("v2")
+	a := newAuditFixture(t)
+	a.releaseVersion("v1")
+	a.releaseVersion("v2")
+	a.awaitHistory("v2")
 
 	var restart, rollback events.Redeployment
 	a.asAdmin(events.VerbEnvRestart, events.RestartEnvironment{ID: "restart", Environment: "place", Reason: "new config"}, &restart)
-	a.does(restart.Run.ID, deployed("v2"))
-	a.succeeds(restart.Run.ID)
+	a.completeTask(restart.Run.ID, deployOutputs("v2"))
+	a.awaitSuccess(restart.Run.ID)
 	a.asAdmin(events.VerbEnvRollback, events.RollbackEnvironment{ID: "rollback", Environment: "place", Reason: "v2 is slow"}, &rollback)
-	a.approve(rollback.Run.ID, a.as("jo"))
-	a.does(rollback.Run.ID, deployed("v1"))
-	a.ran("v1")
+	a.approve(rollback.Run.ID, a.newUser("jo"))
+	a.completeTask(rollback.Run.ID, deployOutputs("v1"))
+	a.awaitHistory("v1")
 
-	if m := a.measures(events.ReadMeasures{}, 3).Total; m.Failed != 1 || m.Rework != 1 || m.Recovery.Of != 1 || m.LeadTime.Of != 2 {
+	if m := a.awaitMeasures(events.ReadMeasures{}, 3).Total; m.Failed != 1 || m.Rework != 1 || m.Recovery.Of != 1 || m.LeadTime.Of != 2 {
 		t.Errorf("two releases, a restart and a rollback: %+v", m)
 	}
 	var got []string
-	for _, c := range a.reported(events.ReadReport{Environment: "place"}) {
+	for _, c := range a.readFullReport(events.ReadReport{Environment: "place"}) {
 		line := fmt.Sprintf("%s rollback=%t restart=%t %q", c.Artifact, c.Rollback, c.Restart, c.Reason)
 		for _, d := range c.Approvals {
 			line += fmt.Sprintf(" %s%v kept=%t", d.By, d.Roles, d.Kept)

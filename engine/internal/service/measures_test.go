@@ -11,9 +11,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// measures asks until so many deployments are counted: the index hears of a record
-// a moment after it is stored.
-func (s *stand) measures(q events.ReadMeasures, deployments int) (m events.Measures) {
+// awaitMeasures polls until the metrics count the given number of deployments,
+// because the index lags slightly behind the store.
+func (s *testEngine) awaitMeasures(q events.ReadMeasures, deployments int) (m events.Measures) {
 	s.Helper()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
 		m = events.Measures{}
@@ -25,28 +25,28 @@ func (s *stand) measures(q events.ReadMeasures, deployments int) (m events.Measu
 	return m
 }
 
-func TestMeasuresCountWhatTheHistoryLists(t *testing.T) {
+func TestMeasures_MatchHistory(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	s := standIn(t, dir)
-	d := s.deployer()
+	s := startTestEngine(t, dir)
+	d := s.newDeployWorker()
 	runs := map[string]string{}
 	for _, version := range []string{"v1", "v2"} {
 		var r events.RunView
 		s.asAdmin(events.VerbStart, events.StartRun{ID: version, Workflow: "bring", Inputs: map[string]any{"version": version}}, &r)
-		d.deploys(r.ID, version)
-		d.ran(version)
+		d.completeDeploy(r.ID, version)
+		d.awaitHistory(version)
 		runs[version] = r.ID
 	}
 	s.asAdmin(events.VerbRetry, events.RetryRun{ID: "back", Run: runs["v1"], From: "ship"}, nil)
-	d.deploys(runs["v1"], "v1")
-	_, h := d.ran("v1")
-	var stop events.RunView // which is no deployment
+	d.completeDeploy(runs["v1"], "v1")
+	_, h := d.awaitHistory("v1")
+	var stop events.RunView // a stop is not a deployment
 	s.asAdmin(events.VerbEnvStop, events.StopEnvironment{ID: "s1", Environment: "place"}, &stop)
-	d.deploys(stop.ID, "")
-	d.ran("")
+	d.completeDeploy(stop.ID, "")
+	d.awaitHistory("")
 
-	m := s.measures(events.ReadMeasures{By: "week"}, len(h.Deployments))
+	m := s.awaitMeasures(events.ReadMeasures{By: "week"}, len(h.Deployments))
 	total := m.Total
 	if total.Failed != 1 || total.Rework != 1 || total.Recovery.Of != 1 || total.LeadTime.Of != 2 || total.FromStart != 2 || !total.Few {
 		t.Errorf("after a rollback: %+v", total)
@@ -63,19 +63,19 @@ func TestMeasuresCountWhatTheHistoryLists(t *testing.T) {
 		t.Errorf("where the time goes: %+v", m.Time)
 	}
 
-	s.end() // what is in memory is gone; the bucket has what has ended
-	s = standIn(t, dir)
-	again := s.measures(events.ReadMeasures{By: "week"}, 3)
+	s.shutdown() // drops the in-memory cache; finished runs are in the bucket
+	s = startTestEngine(t, dir)
+	again := s.awaitMeasures(events.ReadMeasures{By: "week"}, 3)
 	again.To = m.To
 	if diff := cmp.Diff(m, again); diff != "" {
 		t.Errorf("after a start (-before +after):\n%s", diff)
 	}
 }
 
-func TestMeasuresRefuseWhatMakesNoSense(t *testing.T) {
+func TestMeasures_RejectInvalidQueries(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	s.asAdmin(events.VerbApply, events.Apply{ID: "place", Files: []events.SourceFile{{Name: "place.yaml", Content: place}}}, nil)
+	s := newTestEngine(t)
+	s.asAdmin(events.VerbApply, events.Apply{ID: "place", Files: []events.SourceFile{{Name: "place.yaml", Content: deployWorkflowYAML}}}, nil)
 	now := time.Now()
 	for _, c := range []struct {
 		q    events.ReadMeasures
@@ -89,7 +89,7 @@ func TestMeasuresRefuseWhatMakesNoSense(t *testing.T) {
 		{events.ReadMeasures{From: now, To: now.Add(-time.Hour)}, events.CodeInvalid},
 		{events.ReadMeasures{From: now.AddDate(-3, 0, 0), To: now.AddDate(-2, 0, 0)}, events.CodeInvalid},
 	} {
-		if a := s.ask(s.admin, events.AdminSubject("admin", events.VerbMeasures), c.q); a.Code != c.code {
+		if a := s.request(s.admin, events.AdminSubject("admin", events.VerbMeasures), c.q); a.Code != c.code {
 			t.Errorf("%+v: %+v", c.q, a)
 		}
 	}

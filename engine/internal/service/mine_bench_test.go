@@ -12,8 +12,8 @@ import (
 	"github.com/penstock-cd/penstock/integration/running"
 )
 
-// BenchmarkMine lists what waits for marta in an installation with 10,000 runs, of
-// which 500 wait for people: all of them for jonas, and the oldest one for marta.
+// BenchmarkMine lists a user's pending approvals among 10,000 runs, of which 500
+// wait for approval: all of them for jonas, and the oldest one for marta.
 func BenchmarkMine(b *testing.B) {
 	const runs, waiting, atOnce = 10_000, 500, 64
 	dir := b.TempDir()
@@ -32,7 +32,7 @@ func BenchmarkMine(b *testing.B) {
 			b.Error(err)
 		}
 	}
-	ask(admin, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: awaited}}}, nil)
+	ask(admin, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: mineBenchmarkYAML}}}, nil)
 	start := func(workflow string, n int) {
 		var starting sync.WaitGroup
 		for first := range atOnce {
@@ -66,7 +66,7 @@ func BenchmarkMine(b *testing.B) {
 	}
 }
 
-const awaited = `apiVersion: penstock/v1
+const mineBenchmarkYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: for-marta}
 spec:

@@ -11,104 +11,105 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Operation is a request that the engine answers, on the bus and over HTTP.
+// Operation is a request that the engine handles, on the bus and over HTTP.
 type Operation struct {
-	Verb string // the end of its subject on the bus
+	Verb string // last part of its subject on the bus
 	contract
 
-	Reads   bool   // it changes nothing: the audit log has no refusal of it
-	Anybody bool   // who reads this needs no permission; who reads anything else needs one
-	All     bool   // it takes the permission to read every run
-	Admins  string // only administrators may do this, in words
-	Workers bool   // workers ask for it, and nobody else
-	Noted   bool   // the audit log has every answer, since no record has it or people look for it there
-	Waits   bool   // it may wait for something new
+	Reads   bool   // it changes nothing, so denials are not audited
+	Anybody bool   // a read that needs no permission; all other reads need at least one
+	All     bool   // requires permission to read every run
+	Admins  string // if set, only administrators may do this; it describes the action for the error message
+	Workers bool   // only workers may call it
+	Noted   bool   // every result is written to the audit log, because no record has it or users look for it there
+	Waits   bool   // it may long-poll for new data
 	Long    bool   // it may take hours
-	Queued  bool   // nothing is waited for: its answer follows when its record is stored
+	Queued  bool   // the handler does not block; the response is sent when its record is stored
 
-	HTTP []Route // none where only the bus has it
+	HTTP []Route // empty if it is available only on the bus
 }
 
-// Route is how an operation is asked for over HTTP. The request is the same as on the bus:
-// its fields come from the path, the query or the body, and its id from the header
-// Idempotency-Key.
+// Route is the HTTP form of an operation. The request is the same as on the bus: its
+// fields come from the path, the query or the body, and its ID from the
+// Idempotency-Key header.
 type Route struct {
-	ID      string // in the description of the API
+	ID      string // OpenAPI operation ID
 	Path    string // "GET /v1/runs/{run}"
-	Summary string // in a few words
-	About   string // in sentences
-	// Fields names those that it takes beside the ones in the path, in the order of the
-	// description, by which some generated clients take them: with their defaults, and !
-	// behind one that must be there. Where it is empty all are taken, and none where it is "-".
+	Summary string // OpenAPI summary
+	About   string // OpenAPI description
+	// Fields lists the accepted fields other than those in the path, as NAME,
+	// NAME=DEFAULT, or NAME! if required. The order matters, because some generated
+	// clients take them as positional arguments. Empty means all fields, and "-" means
+	// none.
 	Fields   string
 	Body     string // name of the body's type, for generated clients
-	Decision string // of events.Decide: what the route stands for
-	Sent     any    // example of a body
-	Answered any    // example of an answer, where it is not only what came of a command
-	Errors   []int  // statuses of errors, where it has others than most operations of its kind
+	Decision string // the decision that the route implies, for events.Decide
+	Sent     any    // example request body
+	Answered any    // example response, unless it is just the outcome of a command
+	Errors   []int  // error statuses, if they differ from the defaults for its kind
 }
 
-// contract is what an operation takes and gives, with the method that answers it.
+// contract holds the request and response types of an operation, and its handler.
 type contract struct {
-	Takes, Gives reflect.Type // of a command, Gives is events.Answer
-	answer       func(s *Service, ctx context.Context, who Principal, body []byte) (any, error)
+	Takes, Gives reflect.Type // for a command, Gives is events.Answer
+	handle       func(s *Service, ctx context.Context, who Principal, body []byte) (any, error)
 }
 
-// none is a request that says nothing.
-type none struct{}
+// emptyRequest is a request without fields.
+type emptyRequest struct{}
 
-// on makes a contract of a method.
-func on[Q, R any](answer func(*Service, context.Context, Principal, Q) (R, error)) contract {
+// handledBy returns the contract for a handler method.
+func handledBy[Q, R any](handler func(*Service, context.Context, Principal, Q) (R, error)) contract {
 	return contract{reflect.TypeFor[Q](), reflect.TypeFor[R](), func(s *Service, ctx context.Context, who Principal, body []byte) (any, error) {
 		var req Q
-		if err := s.read(who, body, &req); err != nil {
+		if err := s.parseRequest(who, body, &req); err != nil {
 			return nil, err
 		}
-		return answer(s, ctx, who, req)
+		return handler(s, ctx, who, req)
 	}}
 }
 
-// Operations are all that can be asked for. A new one takes a row here, its request, result
-// and verb in package events, and the method that answers it.
+// Operations lists every request that the engine handles. To add one, add a row
+// here, its request, result and verb in package events, and a handler method.
 var Operations = []Operation{
-	{Verb: events.VerbStart, contract: on((*Service).start), HTTP: []Route{
+	{Verb: events.VerbStart, contract: handledBy((*Service).createRun), HTTP: []Route{
 		{ID: "start-run", Path: "POST /v1/runs", Summary: "Start a run",
 			About:    "Starts a run of a workflow. The answer is the run as it stands; Location is where to look at it.",
 			Body:     "StartBody",
 			Sent:     object{"workflow": "release", "inputs": object{"commit": "9b2f1c"}},
 			Answered: exampleRun},
 	}},
-	{Verb: events.VerbList, contract: on((*Service).list), Reads: true, HTTP: []Route{
+	{Verb: events.VerbList, contract: handledBy((*Service).listRuns), Reads: true, HTTP: []Route{
 		{ID: "list-runs", Path: "GET /v1/runs", Summary: "List runs",
 			About:    "Runs, newest first, a page at a time: next of one page is the cursor of the one after it.",
 			Fields:   "workflow status limit=50 cursor mine by environment text since",
 			Answered: object{"runs": []any{exampleRun}, "next": exampleID}},
 	}},
-	{Verb: events.VerbGet, contract: on((*Service).get), Reads: true, HTTP: []Route{
+	{Verb: events.VerbGet, contract: handledBy((*Service).getRun), Reads: true, HTTP: []Route{
 		{ID: "get-run", Path: "GET /v1/runs/{run}", Summary: "Get a run",
 			About:    "A run with its inputs, the states it went through, the tasks of the state it is in, and what it waits for.",
 			Fields:   "-",
 			Answered: exampleRun},
 	}},
-	{Verb: events.VerbWhy, contract: on((*Service).why), Reads: true, HTTP: []Route{
+	{Verb: events.VerbWhy, contract: handledBy((*Service).explainRun), Reads: true, HTTP: []Route{
 		{ID: "explain-run", Path: "GET /v1/runs/{run}/why", Summary: "Explain a run",
 			About:    "What a run waits for: which rule, what is there and what is missing, who can act; for an ended run, how it came to its end. With at, why a record of the run says what it says: each condition that was evaluated, on what it read then.",
 			Fields:   "at",
 			Answered: object{"run": exampleRun, "short": "waits for 1 more approval", "waiting": []any{exampleWait}}},
 	}},
-	{Verb: events.VerbEval, contract: on((*Service).eval), Reads: true, HTTP: []Route{
+	{Verb: events.VerbEval, contract: handledBy((*Service).evalExpression), Reads: true, HTTP: []Route{
 		{ID: "evaluate-on-run", Path: "GET /v1/runs/{run}/eval", Summary: "Evaluate an expression on a run",
 			About: "The value of an expression on what a run knows now, and of each of its parts. It changes nothing.",
 			Answered: object{"value": true, "parts": []any{object{"source": "verify.test.failed == 0", "depth": 0, "value": true},
 				object{"source": "verify.test.failed", "depth": 1, "value": 0}}}},
 	}},
-	{Verb: events.VerbChanges, contract: on((*Service).changes), Reads: true, HTTP: []Route{
+	{Verb: events.VerbChanges, contract: handledBy((*Service).getRunChanges), Reads: true, HTTP: []Route{
 		{ID: "get-run-changes", Path: "GET /v1/runs/{run}/changes", Summary: "List the commits that a run brings",
 			About: "For each environment that the open approval is about, or that the run deploys to: which commit runs there, which one the run brings, and the commits between. A build by Penstock reports them.",
 			Answered: object{"run": exampleID, "changes": []any{object{"environment": "production", "repository": "https://git.acme.example/shop.git",
 				"deployed": "8d1c0b2", "commit": "4f3f3a4", "total": 1, "complete": true, "commits": []any{object{"commit": "4f3f3a4", "subject": "Round totals to the cent", "author": "ana"}}}}}},
 	}},
-	{Verb: events.VerbDecide, contract: on((*Service).decide), HTTP: []Route{
+	{Verb: events.VerbDecide, contract: handledBy((*Service).decideApproval), HTTP: []Route{
 		{ID: "approve-run", Path: "POST /v1/runs/{run}/approve", Summary: "Approve",
 			About:  "Approves what a run waits for. The content says what was shown, so that nothing else is approved. A refusal, such as to the author of the change, is recorded and says why.",
 			Fields: "state comment content! notAfter notBefore", Body: "ApproveBody", Decision: events.Approve,
@@ -138,70 +139,70 @@ var Operations = []Operation{
 			Fields: "state comment authors!", Body: "AuthorsBody", Decision: events.NameAuthors,
 			Sent: object{"authors": []any{"ana", "git:ben@acme.example"}, "comment": "the history was written anew"}},
 	}},
-	{Verb: events.VerbBreakGlass, contract: on((*Service).breakGlass), Noted: true, HTTP: []Route{
+	{Verb: events.VerbBreakGlass, contract: handledBy((*Service).breakGlass), Noted: true, HTTP: []Route{
 		{ID: "break-glass", Path: "POST /v1/runs/{run}/break-glass", Summary: "Give a run break-glass access",
 			About: "Lets this run pass the rules, policies, windows and holds of an environment, never its lock or an approval of the workflow.",
 			Body:  "GlassBody",
 			Sent:  object{"environment": "production", "reason": "the shop is down"}},
 	}},
-	{Verb: events.VerbReview, contract: on((*Service).review), Noted: true, HTTP: []Route{
+	{Verb: events.VerbReview, contract: handledBy((*Service).reviewOverride), Noted: true, HTTP: []Route{
 		{ID: "review-run", Path: "POST /v1/runs/{run}/review", Summary: "Review break-glass access",
 			About: "Confirms that the caller has reviewed the access. The caller must be allowed to approve for the environment, and must not have started the run or used the access.",
 			Body:  "ReviewBody",
 			Sent:  object{"comment": "the fix was right, and went through tests since"}},
 	}},
-	{Verb: events.VerbReviews, contract: on((*Service).reviews), Reads: true, HTTP: []Route{
+	{Verb: events.VerbReviews, contract: handledBy((*Service).listPendingReviews), Reads: true, HTTP: []Route{
 		{ID: "list-reviews", Path: "GET /v1/reviews", Summary: "List break-glass access to review",
 			About:  "Break-glass access that nobody has reviewed, newest runs first.",
 			Fields: "limit=50 cursor",
 			Answered: object{"reviews": []any{object{"run": exampleID, "title": "shop 9b2f1c", "workflow": "release", "environment": "production",
 				"by": "marta", "reason": "the shop is down", "at": "2026-05-04T09:30:00Z", "reviewBy": "2026-05-05T09:30:00Z"}}}},
 	}},
-	{Verb: events.VerbCancel, contract: on((*Service).cancel), HTTP: []Route{
+	{Verb: events.VerbCancel, contract: handledBy((*Service).cancelRun), HTTP: []Route{
 		{ID: "cancel-run", Path: "POST /v1/runs/{run}/cancel", Summary: "Cancel a run",
 			About: "Cancels a run. Running work is stopped, then the run continues at onCancel, or unfinished deployments are undone.",
 			Body:  "CancelBody",
 			Sent:  object{"reason": "wrong commit"}},
 	}},
-	{Verb: events.VerbPause, contract: on(pause(record.InPause)), HTTP: []Route{
+	{Verb: events.VerbPause, contract: handledBy(pauseHandler(record.InPause)), HTTP: []Route{
 		{ID: "pause-run", Path: "POST /v1/runs/{run}/pause", Summary: "Pause a run",
 			About: "Pauses a run. Running tasks finish, nothing new starts, and people can still decide.",
 			Body:  "PauseBody",
 			Sent:  object{"reason": "the incident first"}},
 	}},
-	{Verb: events.VerbResume, contract: on(pause(record.InResume)), HTTP: []Route{
+	{Verb: events.VerbResume, contract: handledBy(pauseHandler(record.InResume)), HTTP: []Route{
 		{ID: "resume-run", Path: "POST /v1/runs/{run}/resume", Summary: "Resume a run",
 			About: "Continues a paused run.",
 			Body:  "PauseBody",
 			Sent:  object{"reason": "the incident is over"}},
 	}},
-	{Verb: events.VerbRetry, contract: on((*Service).retry), HTTP: []Route{
+	{Verb: events.VerbRetry, contract: handledBy((*Service).retryRun), HTTP: []Route{
 		{ID: "retry-run", Path: "POST /v1/runs/{run}/retry", Summary: "Retry a run",
 			About:  "Restarts an ended or held run at a state, with the definition that it was started with.",
 			Fields: "from reason secrets", Body: "RetryBody",
 			Sent: object{"from": "staging", "reason": "the cluster is back"}},
 	}},
-	{Verb: events.VerbRecords, contract: on((*Service).records), Reads: true, HTTP: []Route{
+	{Verb: events.VerbRecords, contract: handledBy((*Service).listRunRecords), Reads: true, HTTP: []Route{
 		{ID: "get-run-records", Path: "GET /v1/runs/{run}/records", Summary: "List the records of a run",
 			About:    "The records of a run as they are stored, oldest first, each with its hash; a long record comes in several answers.",
 			Fields:   "after",
 			Answered: object{"records": []any{object{"seq": 1042, "hash": exampleDigest, "record": object{"version": 14}}}}},
 	}},
-	{Verb: events.VerbVerify, contract: on((*Service).verify), Reads: true, HTTP: []Route{
+	{Verb: events.VerbVerify, contract: handledBy((*Service).verifyRun), Reads: true, HTTP: []Route{
 		{ID: "verify-run", Path: "GET /v1/runs/{run}/verify", Summary: "Verify a run",
 			About:    "Folds the run again from its records, checks the chain of their hashes, and evaluates every rule again on its recorded inputs. 200 says that the audit was made; ok says what it found.",
 			Fields:   "-",
 			Answered: object{"run": exampleID, "records": 14, "decisions": 5, "head": exampleDigest, "ok": true}},
 	}},
-	{Verb: events.VerbOutput, contract: on((*Service).output), Reads: true, Waits: true, HTTP: []Route{
+	{Verb: events.VerbOutput, contract: handledBy((*Service).readTaskOutput), Reads: true, Waits: true, HTTP: []Route{
 		{ID: "get-run-output", Path: "GET /v1/runs/{run}/output", Summary: "Read the output of tasks",
 			About:  "What the tasks of a run printed, a piece at a time. Ask again with after=next; with wait the answer comes as soon as there is something new.",
 			Fields: "state after limit=200 wait",
 			Answered: object{"chunks": []any{object{"state": "build", "task": "t-1", "seq": 1, "at": "2026-05-04T09:30:01Z",
 				"stream": "stdout", "text": "building\n"}}, "next": 17}},
 	}},
-	{Verb: events.VerbArtifact, contract: on((*Service).artifact), Reads: true},
-	{Verb: events.VerbDrawing, contract: on((*Service).drawing), Reads: true, HTTP: []Route{
+	{Verb: events.VerbArtifact, contract: handledBy((*Service).readArtifact), Reads: true},
+	{Verb: events.VerbDrawing, contract: handledBy((*Service).renderDrawing), Reads: true, HTTP: []Route{
 		{ID: "draw-run", Path: "GET /v1/runs/{run}/drawing", Summary: "Draw a run",
 			About:  "An SVG of the workflow as the run runs it, with the way that the run took, how long it was where, and the state that it is in.",
 			Fields: "embedded links"},
@@ -209,170 +210,170 @@ var Operations = []Operation{
 			About:  "An SVG of a workflow in force: its states, where they lead and when. It has colours for light and dark pages.",
 			Fields: "embedded links"},
 	}},
-	{Verb: events.VerbEvents, contract: on((*Service).events), Reads: true, Waits: true},
-	{Verb: events.VerbPublish, contract: on((*Service).publish)},
+	{Verb: events.VerbEvents, contract: handledBy((*Service).readEvents), Reads: true, Waits: true},
+	{Verb: events.VerbPublish, contract: handledBy((*Service).publishEvent)},
 
-	{Verb: events.VerbAuditReport, contract: on((*Service).auditReport), Reads: true, HTTP: []Route{
+	{Verb: events.VerbAuditReport, contract: handledBy((*Service).reportChanges), Reads: true, HTTP: []Route{
 		{ID: "report-changes", Path: "GET /v1/audit/report", Summary: "List changes of environments",
 			About:    "Every change of an environment in a period, in the order in which they began, a part at a time: as long as there is a next, ask again with it, also where a part is empty. Each change has the commit, its authors, who started and approved it with which roles, tests, rules and broken glass. Changes of runs that the caller may not read are counted and left out.",
 			Fields:   "environment from to after",
 			Answered: object{"changes": []any{exampleChange}, "next": 1042}},
 	}},
-	{Verb: events.VerbAuditLog, contract: on((*Service).auditLog), Reads: true, All: true, HTTP: []Route{
+	{Verb: events.VerbAuditLog, contract: handledBy((*Service).readAuditLog), Reads: true, All: true, HTTP: []Route{
 		{ID: "read-audit-log", Path: "GET /v1/audit/log", Summary: "Read the audit log",
 			About:    "Who held, freed, copied, applied, made credentials or was refused, oldest first, a page at a time.",
 			Fields:   "environment by kind from to after",
 			Answered: object{"entries": []any{object{"seq": 17, "time": "2026-10-04T09:30:00Z", "kind": "api", "by": "ops", "verb": "environment.hold", "status": "applied"}}}},
 	}},
-	{Verb: events.VerbAuditDefinitions, contract: on((*Service).auditDefinitions), Reads: true, All: true, HTTP: []Route{
+	{Verb: events.VerbAuditDefinitions, contract: handledBy((*Service).listDefinitionChanges), Reads: true, All: true, HTTP: []Route{
 		{ID: "list-definition-changes", Path: "GET /v1/audit/definitions", Summary: "List changes of definitions",
 			About:  "Changes of definitions, oldest first, a part at a time: when, by whom, from where, and what each means.",
 			Fields: "kind name by weaker from to after",
 			Answered: object{"changes": []any{object{"time": "2026-10-04T09:30:00Z", "by": "admin", "definitions": []any{object{"kind": "Roles", "name": "people", "change": "changed", "digest": exampleDigest}},
 				"meaning": []any{object{"text": "Roles, role release-manager: gained the member owner", "weaker": true}}}}}},
 	}},
-	{Verb: events.VerbAuditVerify, contract: on((*Service).verifyAudit), Reads: true, All: true, Long: true},
-	{Verb: events.VerbExport, contract: on((*Service).export), All: true, Noted: true},
+	{Verb: events.VerbAuditVerify, contract: handledBy((*Service).verifyAudit), Reads: true, All: true, Long: true},
+	{Verb: events.VerbExport, contract: handledBy((*Service).exportRun), All: true, Noted: true},
 
-	{Verb: events.VerbDefinitions, contract: on((*Service).definitions), Reads: true, HTTP: []Route{
+	{Verb: events.VerbDefinitions, contract: handledBy((*Service).listDefinitions), Reads: true, HTTP: []Route{
 		{ID: "list-definitions", Path: "GET /v1/definitions", Summary: "List definitions",
 			About:    "The definitions in force, each with its digest.",
 			Answered: object{"catalog": exampleDigest, "definitions": []any{exampleApplied}}},
 	}},
-	{Verb: events.VerbTexts, contract: on((*Service).texts), Reads: true},
-	{Verb: events.VerbShowDefinition, contract: on((*Service).showDefinition), Reads: true, HTTP: []Route{
+	{Verb: events.VerbTexts, contract: handledBy((*Service).readDefinitionSources), Reads: true},
+	{Verb: events.VerbShowDefinition, contract: handledBy((*Service).showDefinition), Reads: true, HTTP: []Route{
 		{ID: "show-definition", Path: "GET /v1/definitions/{kind}/{name}", Summary: "Get a definition",
 			About:    "A definition that is in force, or ever was, with when that was and where it came from.",
 			Answered: object{"kind": "Roles", "name": "people", "digest": exampleDigest, "text": "kind: Roles\n…", "since": "2026-10-04T09:30:00Z", "versions": []any{object{"digest": exampleDigest}}}},
 	}},
-	{Verb: events.VerbApply, contract: on((*Service).apply), HTTP: []Route{
+	{Verb: events.VerbApply, contract: handledBy((*Service).applyDefinitions), HTTP: []Route{
 		{ID: "apply-definitions", Path: "POST /v1/definitions", Summary: "Apply definitions",
 			About:  "Puts definitions in force, or says with dryRun what would change. When one has a problem the answer is 422 and applied says what came of each: those without a problem are in force.",
 			Fields: "files dryRun source prune noWeaker", Body: "ApplyBody", Errors: []int{507},
 			Sent:     object{"files": []any{object{"name": "release.yaml", "content": "kind: Workflow\n…"}}, "dryRun": true},
 			Answered: object{"definitions": []any{exampleApplied}}},
 	}},
-	{Verb: events.VerbWorkflows, contract: on((*Service).workflows), Reads: true, HTTP: []Route{
+	{Verb: events.VerbWorkflows, contract: handledBy((*Service).listWorkflows), Reads: true, HTTP: []Route{
 		{ID: "list-workflows", Path: "GET /v1/workflows", Summary: "List workflows",
 			About:  "The workflows that the caller may read, each with the inputs that it takes, and whether the caller may start a run.",
 			Errors: []int{404},
 			Answered: object{"workflows": []any{object{"name": "release", "description": "from a commit to production", "digest": exampleDigest, "start": true,
 				"inputs": []any{object{"name": "commit", "type": "string", "pattern": "^[0-9a-f]{40}$"}}}}}},
 	}},
-	{Verb: events.VerbAccess, contract: on((*Service).access), Reads: true, HTTP: []Route{
+	{Verb: events.VerbAccess, contract: handledBy((*Service).queryAccess), Reads: true, HTTP: []Route{
 		{ID: "list-access", Path: "GET /v1/access", Summary: "List permissions",
 			About:  "Who may do what, by which line of the Roles. With an action the answer is whether somebody may do it, and which line decides. About others than the caller it takes run.read without limits.",
 			Fields: "who action thing at", Errors: []int{404},
 			Answered: object{"definitions": exampleDigest, "allowed": false, "why": "people.yaml:16 gives ana environment.hold for shop-* only; li may (people.yaml:11)"}},
 	}},
-	{Verb: events.VerbMe, contract: on((*Service).me), Reads: true, Anybody: true, HTTP: []Route{
+	{Verb: events.VerbMe, contract: handledBy((*Service).getCurrentUser), Reads: true, Anybody: true, HTTP: []Route{
 		{ID: "get-me", Path: "GET /v1/me", Summary: "Show the owner of the token",
 			About: "Who the token belongs to, the roles that they hold, what they may do, and when the credential ends.",
 			Answered: object{"name": "ana", "credential": "ana", "kind": "user", "roles": []string{"developer"},
 				"grants": []object{{"who": "ana", "kind": "person", "may": []string{"run.start", "run.read"}, "roles": []string{"developer"}, "file": "people.yaml", "line": 12}}}},
 	}},
-	{Verb: events.VerbChannelPreview, contract: on((*Service).previewChannel), Reads: true},
-	{Verb: events.VerbChannelTest, contract: on((*Service).testChannel)},
+	{Verb: events.VerbChannelPreview, contract: handledBy((*Service).previewChannel), Reads: true},
+	{Verb: events.VerbChannelTest, contract: handledBy((*Service).testChannel)},
 
-	{Verb: events.VerbEnvironments, contract: on((*Service).environments), Reads: true, HTTP: []Route{
+	{Verb: events.VerbEnvironments, contract: handledBy((*Service).listEnvironments), Reads: true, HTTP: []Route{
 		{ID: "list-environments", Path: "GET /v1/environments", Summary: "List environments",
 			About:    "The environments: what is deployed in each and who brought it, who has the lock and who waits for it, when it is open, and what the caller may do there.",
 			Answered: object{"environments": []any{object{"name": "production", "artifact": exampleDigest, "run": exampleID}}}},
 	}},
-	{Verb: events.VerbEnvHistory, contract: on((*Service).listDeployments), Reads: true, HTTP: []Route{
+	{Verb: events.VerbEnvHistory, contract: handledBy((*Service).listDeployments), Reads: true, HTTP: []Route{
 		{ID: "list-deployments", Path: "GET /v1/environments/{environment}/history", Summary: "List deployments",
 			About:  "The deployments of an environment, newest first, each with its commit and artifact, the run that made it, who started that and who approved it. With all, it also lists those that are in progress, failed, or were undone by their run.",
 			Fields: "limit=20 all",
 			Answered: object{"environment": "production", "deployments": []any{object{"at": "2026-05-04T09:30:00Z", "artifact": exampleDigest,
 				"commit": "1f2e3d4c5b6a79880123456789abcdef01234567", "run": exampleID, "workflow": "release", "state": "production", "startedBy": "marta", "approvedBy": []string{"li"}}}}},
 	}},
-	{Verb: events.VerbEnvRollbackPlan, contract: on((*Service).planRollback), Reads: true, HTTP: []Route{
+	{Verb: events.VerbEnvRollbackPlan, contract: handledBy((*Service).planRollback), Reads: true, HTTP: []Route{
 		{ID: "plan-rollback", Path: "GET /v1/environments/{environment}/rollback", Summary: "Plan a rollback",
 			About:  "Summarizes a rollback without starting it: the two versions, the commits removed, the tasks that ran since, and who has to approve. A rollback that cannot work is an error.",
 			Errors: []int{409}, Answered: examplePlan},
 	}},
-	{Verb: events.VerbEnvRollback, contract: on((*Service).rollBack), Noted: true, HTTP: []Route{
+	{Verb: events.VerbEnvRollback, contract: handledBy((*Service).rollBackEnvironment), Noted: true, HTTP: []Route{
 		{ID: "roll-back-environment", Path: "POST /v1/environments/{environment}/rollback", Summary: "Roll back an environment",
 			About: "Starts a new run that deploys the previous version, or the one named by to, to this environment only. It needs run.retry on the workflow that deployed that version.",
 			Body:  "RollbackBody", Sent: object{"reason": "checkout fails", "hold": true},
 			Answered: object{"run": exampleRun, "plan": examplePlan}},
 	}},
-	{Verb: events.VerbEnvRestart, contract: on((*Service).restart), Noted: true, HTTP: []Route{
+	{Verb: events.VerbEnvRestart, contract: handledBy((*Service).restartEnvironment), Noted: true, HTTP: []Route{
 		{ID: "restart-environment", Path: "POST /v1/environments/{environment}/restart", Summary: "Restart an environment",
 			About: "Starts a new run that deploys the live version again, with the environment's current target, config and secrets. It needs run.retry on the workflow that deployed it.",
 			Body:  "RestartBody", Sent: object{"reason": "new certificates"},
 			Answered: object{"run": exampleRun, "plan": examplePlan}},
 	}},
-	{Verb: events.VerbEnvCompare, contract: on((*Service).compareEnvironments), Reads: true, HTTP: []Route{
+	{Verb: events.VerbEnvCompare, contract: handledBy((*Service).compareEnvironments), Reads: true, HTTP: []Route{
 		{ID: "compare-environments", Path: "GET /v1/environments/{environment}/compare", Summary: "Compare two environments",
 			About:    "Says for each live artifact how many commits the environment is behind or ahead of another one.",
 			Answered: object{"environment": "production", "with": "staging", "artifacts": []any{object{"relation": "behind", "commits": 3}}}},
 	}},
-	{Verb: events.VerbArtifactMarks, contract: on((*Service).listMarks), Reads: true, HTTP: []Route{
+	{Verb: events.VerbArtifactMarks, contract: handledBy((*Service).listMarks), Reads: true, HTTP: []Route{
 		{ID: "list-marks", Path: "GET /v1/marks", Summary: "List bad artifacts",
 			About:    "Lists the artifacts that are marked as bad, newest first.",
 			Answered: object{"marks": []any{object{"artifact": exampleDigest, "by": "marta", "reason": "corrupts orders", "at": "2026-05-04T09:30:00Z"}}}},
 	}},
-	{Verb: events.VerbArtifactMark, contract: on((*Service).markArtifact), Noted: true, HTTP: []Route{
+	{Verb: events.VerbArtifactMark, contract: handledBy((*Service).markArtifact), Noted: true, HTTP: []Route{
 		{ID: "mark-artifact", Path: "POST /v1/marks", Summary: "Mark an artifact as bad",
 			About: "Keeps an artifact out of the environments that the caller may hold. A mark never blocks an undo or a restart.",
 			Body:  "MarkBody", Sent: object{"artifact": exampleDigest, "reason": "corrupts orders"}},
 	}},
-	{Verb: events.VerbArtifactUnmark, contract: on((*Service).unmarkArtifact), Noted: true, HTTP: []Route{
+	{Verb: events.VerbArtifactUnmark, contract: handledBy((*Service).unmarkArtifact), Noted: true, HTTP: []Route{
 		{ID: "clear-marks", Path: "POST /v1/marks/clear", Summary: "Clear the marks of an artifact",
 			About: "Clears the marks of an artifact if the caller may hold all of their environments.",
 			Body:  "UnmarkBody", Sent: object{"artifact": exampleDigest, "reason": "the database was at fault"}},
 	}},
-	{Verb: events.VerbEnvOutput, contract: on((*Service).deployedOutput), Reads: true, HTTP: []Route{
+	{Verb: events.VerbEnvOutput, contract: handledBy((*Service).readApplicationOutput), Reads: true, HTTP: []Route{
 		{ID: "get-deployed-output", Path: "GET /v1/environments/{environment}/output", Summary: "Read the output of the application",
 			About:    "What the application in an environment has printed: the last of it, or what came after a cursor. The worker on the application's host is asked for it.",
 			Answered: object{"chunks": []any{object{"instance": "g1-1", "text": "listening on port 20417\n"}}, "next": "{}"}},
 	}},
-	{Verb: events.VerbEnvStop, contract: on((*Service).stopEnvironment), HTTP: []Route{
+	{Verb: events.VerbEnvStop, contract: handledBy((*Service).stopEnvironment), HTTP: []Route{
 		{ID: "stop-environment", Path: "POST /v1/environments/{environment}/stop", Summary: "Stop what is deployed",
 			About:    "Starts a run that stops what is deployed in an environment, through the environment's rules, windows and lock.",
 			Body:     "StopBody",
 			Sent:     object{"reason": "not needed over the holidays"},
 			Answered: exampleRun},
 	}},
-	{Verb: events.VerbEnvHold, contract: on(hold(record.InEnvHold)), Noted: true, HTTP: []Route{
+	{Verb: events.VerbEnvHold, contract: handledBy(holdHandler(record.InEnvHold)), Noted: true, HTTP: []Route{
 		{ID: "hold-environment", Path: "POST /v1/environments/{environment}/hold", Summary: "Hold an environment",
 			About:  "Keeps everything out of an environment, until a time or until the hold is taken away; what is in goes on.",
 			Fields: "reason until", Body: "HoldBody",
 			Sent: object{"reason": "an incident", "until": "2026-11-23T18:00:00Z"}},
 	}},
-	{Verb: events.VerbEnvUnhold, contract: on(hold(record.InEnvUnhold)), Noted: true, HTTP: []Route{
+	{Verb: events.VerbEnvUnhold, contract: handledBy(holdHandler(record.InEnvUnhold)), Noted: true, HTTP: []Route{
 		{ID: "unhold-environment", Path: "POST /v1/environments/{environment}/unhold", Summary: "End holds of an environment",
 			About:  "Takes one hold of an environment away, or all of them.",
 			Fields: "hold", Body: "UnholdBody",
 			Sent: object{"hold": "hold-1"}},
 	}},
-	{Verb: events.VerbEnvFree, contract: on((*Service).freeEnvironment), Noted: true, HTTP: []Route{
+	{Verb: events.VerbEnvFree, contract: handledBy((*Service).freeEnvironment), Noted: true, HTTP: []Route{
 		{ID: "free-environment", Path: "POST /v1/environments/{environment}/free", Summary: "Free the lock of an environment",
 			About: "Takes the lock of an environment from a run that has ended without knowing what it left there. Look at what is there first: this repairs nothing.",
 			Body:  "FreeBody",
 			Sent:  object{"reason": "checked by hand, the old release runs"}},
 	}},
 
-	{Verb: events.VerbFlags, contract: on((*Service).flags), Reads: true, HTTP: []Route{
+	{Verb: events.VerbFlags, contract: handledBy((*Service).handleListFlags), Reads: true, HTTP: []Route{
 		{ID: "list-flags", Path: "GET /v1/flags", Summary: "List feature flags",
 			About: "The feature flags, with what users get of each in every environment, since when, by which run, and who has switched it off.",
 			Answered: object{"flags": []any{object{"name": "new-checkout", "description": "the checkout in one page", "released": "on", "default": "off",
 				"environments": []any{object{"environment": "production", "share": 25, "since": "2026-11-23T15:15:37Z", "run": "01976b3e9d1c"}}}}}},
 	}},
-	{Verb: events.VerbFlagOff, contract: on(switchFlag(record.InFlagOff)), Noted: true, HTTP: []Route{
+	{Verb: events.VerbFlagOff, contract: handledBy(switchFlagHandler(record.InFlagOff)), Noted: true, HTTP: []Route{
 		{ID: "switch-flag-off", Path: "POST /v1/flags/{flag}/off", Summary: "Switch off a feature flag",
 			About: "Everybody in an environment gets the default of the flag at once, until it is switched on again.",
 			Body:  "SwitchFlagBody",
 			Sent:  object{"environment": "production", "reason": "payments fail"}},
 	}},
-	{Verb: events.VerbFlagOn, contract: on(switchFlag(record.InFlagOn)), Noted: true, HTTP: []Route{
+	{Verb: events.VerbFlagOn, contract: handledBy(switchFlagHandler(record.InFlagOn)), Noted: true, HTTP: []Route{
 		{ID: "switch-flag-on", Path: "POST /v1/flags/{flag}/on", Summary: "Switch on a feature flag",
 			About: "Users get back what they had when the flag was switched off.",
 			Body:  "SwitchFlagBody",
 			Sent:  object{"environment": "production"}},
 	}},
-	{Verb: events.VerbFlagEval, contract: on((*Service).flagEval), Reads: true, HTTP: []Route{
+	{Verb: events.VerbFlagEval, contract: handledBy((*Service).evalFlag), Reads: true, HTTP: []Route{
 		{ID: "explain-flag", Path: "POST /v1/flags/{flag}/eval", Summary: "Explain a feature flag",
 			About:    "What a user gets of a flag, and why. Programs ask by OFREP instead.",
 			Body:     "EvalFlagBody",
@@ -380,71 +381,72 @@ var Operations = []Operation{
 			Answered: object{"flag": "new-checkout", "variant": "on", "value": true, "reason": "SPLIT", "why": "the flag is released to 25 % of the users: the buckets below 2500, and this user is in 1204"}},
 	}},
 
-	{Verb: events.VerbMeasures, contract: on((*Service).measures), Reads: true, HTTP: []Route{
+	{Verb: events.VerbMeasures, contract: handledBy((*Service).getMeasures), Reads: true, HTTP: []Route{
 		{ID: "get-measures", Path: "GET /v1/measures", Summary: "Measure deployments",
 			About:  "Deployment frequency, lead time, failures, recovery and rework of a period, by environment and service, and where the time of the changes went. Runs that the caller may not read are left out.",
 			Fields: "environment service since=90d until by zone=UTC", Errors: []int{404},
 			Answered: object{"from": "2026-09-21T00:00:00Z", "to": "2026-12-20T12:00:00Z", "zone": "UTC", "total": exampleMeasure, "services": []any{exampleMeasure},
 				"environments": []any{exampleMeasure}, "time": []any{}, "waits": []any{}, "before": object{"of": 40, "median": 1800, "slow": 7200}}},
 	}},
-	{Verb: events.VerbServer, contract: on((*Service).server), Reads: true, HTTP: []Route{
+	{Verb: events.VerbServer, contract: handledBy((*Service).getServerInfo), Reads: true, HTTP: []Route{
 		{ID: "get-server", Path: "GET /v1/server", Summary: "Show the server and its workers",
 			About:    "What the server is, and which workers are alive.",
 			Answered: object{"version": "v0.1.0", "instance": "host-4711", "startedAt": "2026-05-04T09:00:00Z", "runs": 12, "waiting": 1}},
 	}},
-	{Verb: events.VerbConnectionList, contract: on((*Service).connectionList), Reads: true, Admins: "manage connections", HTTP: []Route{
+	{Verb: events.VerbConnectionList, contract: handledBy((*Service).listConnections), Reads: true, Admins: "manage connections", HTTP: []Route{
 		{ID: "list-connections", Path: "GET /v1/connections", Summary: "List connections",
 			About:    "The forges, chats and other services that are connected, and what does not work there. For administrators.",
 			Answered: object{"connections": []any{exampleConnection}}},
 	}},
-	{Verb: events.VerbConnectionSet, contract: on((*Service).connectionSet), Admins: "manage connections", HTTP: []Route{
+	{Verb: events.VerbConnectionSet, contract: handledBy((*Service).setConnection), Admins: "manage connections", HTTP: []Route{
 		{ID: "set-connection", Path: "PUT /v1/connections/{name}", Summary: "Connect a service",
 			About:    "Makes a connection, or changes it. With a token and a repository the server makes the webhook there too; the same request again repairs it. For administrators.",
 			Body:     "ConnectionBody",
 			Sent:     object{"kind": "github", "repository": "acme/checkout", "secrets": object{"token": "env:GITHUB_TOKEN"}},
 			Answered: object{"connection": exampleConnection, "webhook": object{"repository": "acme/checkout", "made": true, "reached": true}}},
 	}},
-	{Verb: events.VerbConnectionRemove, contract: on((*Service).connectionRemove), Admins: "manage connections", HTTP: []Route{
+	{Verb: events.VerbConnectionRemove, contract: handledBy((*Service).removeConnection), Admins: "manage connections", HTTP: []Route{
 		{ID: "remove-connection", Path: "DELETE /v1/connections/{name}", Summary: "Remove a connection",
 			About:    "Removes a connection with its secrets, and the webhooks that the server has made. For administrators.",
 			Answered: object{}},
 	}},
-	{Verb: events.VerbAuthList, contract: on((*Service).authList), Reads: true, Admins: "manage credentials"},
-	{Verb: events.VerbAuthAdd, contract: on((*Service).authAdd), Admins: "manage credentials", Noted: true},
-	{Verb: events.VerbAuthRenew, contract: on((*Service).authRenew), Admins: "manage credentials", Noted: true},
-	{Verb: events.VerbAuthRevoke, contract: on((*Service).authRevoke), Admins: "manage credentials", Noted: true},
-	{Verb: events.VerbSignInLink, contract: on((*Service).signInLink), Noted: true},
-	{Verb: events.VerbSessions, contract: on((*Service).sessions), Reads: true, Anybody: true},
-	{Verb: events.VerbEndSession, contract: on((*Service).endSession)},
-	{Verb: events.VerbBackup, contract: on((*Service).copies), Admins: "copy the installation", Noted: true},
-	{Verb: events.VerbOwner, contract: on((*Service).nameOwner), Admins: "name the owner of an installation"},
-	{Verb: events.VerbNewEpoch, contract: on((*Service).newEpoch), Admins: "let a partition go on", Long: true},
-	{Verb: events.VerbClockAccept, contract: on((*Service).acceptClock), Admins: "say that the clocks are right", Noted: true},
+	{Verb: events.VerbAuthList, contract: handledBy((*Service).listCredentials), Reads: true, Admins: "manage credentials"},
+	{Verb: events.VerbAuthAdd, contract: handledBy((*Service).addCredential), Admins: "manage credentials", Noted: true},
+	{Verb: events.VerbAuthRenew, contract: handledBy((*Service).renewCredential), Admins: "manage credentials", Noted: true},
+	{Verb: events.VerbAuthRevoke, contract: handledBy((*Service).revokeCredential), Admins: "manage credentials", Noted: true},
+	{Verb: events.VerbSignInLink, contract: handledBy((*Service).createSignInLink), Noted: true},
+	{Verb: events.VerbSessions, contract: handledBy((*Service).listSessions), Reads: true, Anybody: true},
+	{Verb: events.VerbEndSession, contract: handledBy((*Service).endSession)},
+	{Verb: events.VerbBackup, contract: handledBy((*Service).authorizeBackup), Admins: "copy the installation", Noted: true},
+	{Verb: events.VerbOwner, contract: handledBy((*Service).setOwner), Admins: "name the owner of an installation"},
+	{Verb: events.VerbNewEpoch, contract: handledBy((*Service).newEpoch), Admins: "let a partition go on", Long: true},
+	{Verb: events.VerbClockAccept, contract: handledBy((*Service).acceptClock), Admins: "say that the clocks are right", Noted: true},
 
-	{Verb: events.VerbAttemptStart, contract: on((*Service).attemptStart), Workers: true, Queued: true},
-	{Verb: events.VerbAttemptFinish, contract: on((*Service).attemptFinish), Workers: true, Queued: true},
-	{Verb: events.VerbAttemptHeartbeat, contract: on((*Service).attemptHeartbeat), Workers: true, Reads: true},
-	{Verb: events.VerbWorkerHello, contract: on((*Service).workerHello), Workers: true, Reads: true},
+	{Verb: events.VerbAttemptStart, contract: handledBy((*Service).startAttempt), Workers: true, Queued: true},
+	{Verb: events.VerbAttemptFinish, contract: handledBy((*Service).finishAttempt), Workers: true, Queued: true},
+	{Verb: events.VerbAttemptHeartbeat, contract: handledBy((*Service).heartbeatAttempt), Workers: true, Reads: true},
+	{Verb: events.VerbWorkerHello, contract: handledBy((*Service).handleWorkerHello), Workers: true, Reads: true},
 }
 
-var byVerb = map[string]*Operation{}
+var operationsByVerb = map[string]*Operation{}
 
 func init() {
 	for i, o := range Operations {
-		byVerb[o.Verb] = &Operations[i]
+		operationsByVerb[o.Verb] = &Operations[i]
 	}
 }
 
-// operation gives the one with a verb. Of one that there is not, nothing is known.
-func operation(verb string) *Operation {
-	if o := byVerb[verb]; o != nil {
+// lookupOperation returns the operation for a verb, or a zero Operation if the verb
+// is unknown.
+func lookupOperation(verb string) *Operation {
+	if o := operationsByVerb[verb]; o != nil {
 		return o
 	}
 	return &Operation{}
 }
 
-// askedFor gives the operation that a request on the bus is for, by its subject.
-func askedFor(subject string) *Operation {
+// operationForSubject returns the operation that a bus subject addresses.
+func operationForSubject(subject string) *Operation {
 	worker, verb := strings.HasPrefix(subject, events.WorkerPrefix), subject
 	before := 4 // penstock.api.u.<name>
 	if worker {
@@ -453,25 +455,25 @@ func askedFor(subject string) *Operation {
 	for range before {
 		_, verb, _ = strings.Cut(verb, ".")
 	}
-	if o := operation(verb); o.Workers == worker {
+	if o := lookupOperation(verb); o.Workers == worker {
 		return o
 	}
 	return &Operation{}
 }
 
-// mayAsk refuses whom an operation is not for. The kinds of principals are kept apart:
-// a worker that is called like a person is not that person, and may neither decide nor
-// read in the person's name.
-func (s *Service) mayAsk(who Principal, o *Operation) error {
+// authorizeOperation returns an error if an operation is not available to a
+// principal. Kinds of principals are separate: a worker with the same name as a user
+// can neither decide nor read as that user.
+func (s *Service) authorizeOperation(who Principal, o *Operation) error {
 	switch {
 	case o.Workers != (who.Kind == bus.KindWorker) || who.Kind == bus.KindPublisher || who.Kind == bus.KindClient:
-		return refuse(events.CodeDenied, "%s is a %s, and %s is not for those", who.Name, who.Kind, o.Verb)
-	case o.Reads && !o.Anybody && who.Kind == bus.KindUser && !s.reader(who).Anything(): // all that their credentials are for is /metrics
-		return refuse(events.CodeDenied, "%s has no permission, and reads /metrics and nothing else; a line under permissions in Roles gives one", who.Name)
+		return requestErrorf(events.CodeDenied, "%s is a %s, and %s is not for those", who.Name, who.Kind, o.Verb)
+	case o.Reads && !o.Anybody && who.Kind == bus.KindUser && !s.readAccess(who).Anything(): // such a credential can only read /metrics
+		return requestErrorf(events.CodeDenied, "%s has no permission, and reads /metrics and nothing else; a line under permissions in Roles gives one", who.Name)
 	case o.Admins != "" && who.Kind != bus.KindAdmin:
-		return refuse(events.CodeDenied, "only an administrator may %s, and %s is a %s", o.Admins, who.Name, who.Kind)
+		return requestErrorf(events.CodeDenied, "only an administrator may %s, and %s is a %s", o.Admins, who.Name, who.Kind)
 	case o.All:
-		return s.may(who, workflows.ActRunRead, workflows.Resource{})
+		return s.requirePermission(who, workflows.ActRunRead, workflows.Resource{})
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-func TestWorkerOfAPersonsNameIsNotThatPerson(t *testing.T) {
+func TestHandle_DeniesWrongPrincipalKind(t *testing.T) {
 	s := &Service{o: Options{Log: slog.New(slog.DiscardHandler)}}
 	for _, o := range Operations {
 		kinds := []string{bus.KindWorker, bus.KindPublisher, bus.KindClient}
@@ -25,8 +25,8 @@ func TestWorkerOfAPersonsNameIsNotThatPerson(t *testing.T) {
 	}
 }
 
-func TestEveryVerbHasOneOperation(t *testing.T) {
-	if len(byVerb) != len(Operations) {
-		t.Errorf("%d operations have %d verbs", len(Operations), len(byVerb))
+func TestOperations_VerbsAreUnique(t *testing.T) {
+	if len(operationsByVerb) != len(Operations) {
+		t.Errorf("%d operations have %d verbs", len(Operations), len(operationsByVerb))
 	}
 }

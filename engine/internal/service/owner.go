@@ -11,42 +11,42 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// nameOwner names the source that owns the installation, or says what would
-// change by it.
-func (s *Service) nameOwner(ctx context.Context, who Principal, req events.NameOwner) (*events.OwnerNamed, error) {
+// setOwner sets the source that owns the installation or, in a dry run, reports what
+// that would change.
+func (s *Service) setOwner(ctx context.Context, who Principal, req events.NameOwner) (*events.OwnerNamed, error) {
 	source, before := "", s.o.Definitions.Owner()
 	if !req.None {
 		var err error
-		if source, err = s.knownSource(ctx, req.Source); err != nil {
+		if source, err = s.resolveSource(ctx, req.Source); err != nil {
 			return nil, err
 		}
 	}
 	named, err := s.o.Definitions.NameOwner(ctx, definitions.Naming{Source: source, DryRun: req.DryRun, Roles: func(c *workflows.Catalog, name string) []string {
 		if name == who.Name {
-			return s.roles(who, c)
+			return s.principalRoles(who, c)
 		}
-		return s.roles(s.person(name), c)
+		return s.principalRoles(s.principalByName(name), c)
 	}})
 	if err != nil {
-		return nil, s.stored("the installation belongs to whom it did", err)
+		return nil, s.wrapStoreFull("the installation belongs to whom it did", err)
 	}
 	out := events.OwnerNamed{Owner: source, Before: before, Changes: named.Changes, DryRun: req.DryRun}
 	if !req.DryRun {
-		s.noteOwner(ctx, who, out)
-		s.enforced(ctx, Delivery{By: who.Name}, named.Applied)
-		if err := s.o.Changed(ctx); err != nil { // also where only the owner is another
+		s.auditOwnerChange(ctx, who, out)
+		s.afterApply(ctx, Delivery{By: who.Name}, named.Applied)
+		if err := s.o.Changed(ctx); err != nil { // even if only the owner changed
 			s.o.Log.Warn("the new owner is not known everywhere yet", "error", err)
 		}
 	}
 	return &out, nil
 }
 
-// person is somebody who has done something by that name.
-func (s *Service) person(name string) Principal {
-	return personIn(s.o.Broker.ListPrincipals(), name)
+// principalByName returns the user or administrator with the given name.
+func (s *Service) principalByName(name string) Principal {
+	return findPrincipal(s.o.Broker.ListPrincipals(), name)
 }
 
-func personIn(credentials []events.Principal, name string) Principal {
+func findPrincipal(credentials []events.Principal, name string) Principal {
 	admin := slices.ContainsFunc(credentials, func(p events.Principal) bool { return p.Kind == bus.KindAdmin && p.Name == name })
 	if admin {
 		return Principal{Kind: bus.KindAdmin, Name: name}
@@ -54,8 +54,8 @@ func personIn(credentials []events.Principal, name string) Principal {
 	return Principal{Kind: bus.KindUser, Name: name}
 }
 
-// knownSource finds a source of definitions by its name, or by the path of a folder.
-func (s *Service) knownSource(ctx context.Context, name string) (string, error) {
+// resolveSource finds a source of definitions by its name or directory path.
+func (s *Service) resolveSource(ctx context.Context, name string) (string, error) {
 	known := []string{definitions.ByHand}
 	for _, src := range s.o.Info(ctx).Sources {
 		known = append(known, src.Source)
@@ -71,32 +71,32 @@ func (s *Service) knownSource(ctx context.Context, name string) (string, error) 
 		}
 	}
 	slices.Sort(known)
-	return "", refuse(events.CodeNotFound, "no definitions come from %q; an owner can be: %s", name, strings.Join(slices.Compact(known), ", "))
+	return "", requestErrorf(events.CodeNotFound, "no definitions come from %q; an owner can be: %s", name, strings.Join(slices.Compact(known), ", "))
 }
 
-// TakeOver lets an installation belong to a source that the engine watches, if
-// may still says so when the newest owner is known.
+// TakeOver makes a watched source the owner of the installation, if may still
+// returns true once the latest owner is known.
 func (s *Service) TakeOver(ctx context.Context, source string, may func() bool) error {
 	before, err := s.o.Definitions.SetOwner(ctx, source, may)
 	if err != nil || before == nil {
 		return err
 	}
 	s.o.Log.Info("a source of definitions owns the installation", "owner", source, "before", *before)
-	s.noteOwner(ctx, Principal{Name: source}, events.OwnerNamed{Owner: source, Before: *before})
+	s.auditOwnerChange(ctx, Principal{Name: source}, events.OwnerNamed{Owner: source, Before: *before})
 	return nil
 }
 
-// noteOwner writes into the audit log who owns the installation.
-func (s *Service) noteOwner(ctx context.Context, by Principal, named events.OwnerNamed) {
-	named.Changes = fitting(named.Changes)
-	s.noteDone(ctx, by, events.VerbOwner, named)
+// auditOwnerChange writes a change of owner to the audit log.
+func (s *Service) auditOwnerChange(ctx context.Context, by Principal, named events.OwnerNamed) {
+	named.Changes = truncateForEvent(named.Changes)
+	s.auditAction(ctx, by, events.VerbOwner, named)
 }
 
-// mayApply refuses who may bring no definition at all.
-func (s *Service) mayApply(who Principal) error {
+// checkMayApply returns an error if a principal may not apply any definition.
+func (s *Service) checkMayApply(who Principal) error {
 	cat := s.o.Definitions.Current()
-	if who.Kind == bus.KindAdmin || len(cat.Lines(s.roles(who, cat), workflows.ActApply)) > 0 {
+	if who.Kind == bus.KindAdmin || len(cat.Lines(s.principalRoles(who, cat), workflows.ActApply)) > 0 {
 		return nil
 	}
-	return s.may(who, workflows.ActApply, workflows.Resource{})
+	return s.requirePermission(who, workflows.ActApply, workflows.Resource{})
 }

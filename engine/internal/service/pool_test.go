@@ -7,9 +7,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestAPoolGetsATaskWhenALineOfRolesCoversIt(t *testing.T) {
+func TestPool_GetsTaskOncePermitted(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
+	s := newTestEngine(t)
 	apply := func(id, name, text string) (out events.Applied) {
 		s.asAdmin(events.VerbApply, events.Apply{ID: id, Files: []events.SourceFile{{Name: name, Content: text}}}, &out)
 		return out
@@ -17,15 +17,15 @@ func TestAPoolGetsATaskWhenALineOfRolesCoversIt(t *testing.T) {
 	lines := "apiVersion: penstock/v1\nkind: Roles\nmetadata: {name: pools}\nspec:\n  permissions:\n    - {pools: [trusted], workflows: [release]}\n"
 	apply("lines", "pools.yaml", lines)
 	var run events.RunView
-	s.asAdmin(events.VerbStart, events.StartRun{ID: "s1", Workflow: "pooled"}, &run) // what was in force stays
+	s.asAdmin(events.VerbStart, events.StartRun{ID: "s1", Workflow: "pooled"}, &run) // the workflow that was already applied stays active
 	why := "pool trusted takes tasks of release (pools.yaml:6), and this one is of pooled"
-	if r := s.waits(run.ID, "pool"); r.Summary != "waits: "+why {
+	if r := s.awaitWaitReason(run.ID, "pool"); r.Summary != "waits: "+why {
 		t.Errorf("it waits for %+v", r)
 	}
-	another := strings.Replace(definitions[strings.Index(definitions, "---\n")+4:strings.Index(definitions, "---\napiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: triggered}")], "pooled", "another", 1)
+	another := strings.Replace(baseDefinitionsYAML[strings.Index(baseDefinitionsYAML, "---\n")+4:strings.Index(baseDefinitionsYAML, "---\napiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: triggered}")], "pooled", "another", 1)
 	if out := apply("another", "another.yaml", another); !strings.Contains(out.Text, strings.Replace(why, "pooled", "another", 1)) || out.Definitions[len(out.Definitions)-1].Change != "refused" {
 		t.Errorf("another workflow for that pool is answered %+v", out)
 	}
 	apply("wider", "pools.yaml", strings.Replace(lines, "[release]", "[release, pooled]", 1))
-	s.waits(run.ID, "worker")
+	s.awaitWaitReason(run.ID, "worker")
 }

@@ -10,27 +10,27 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// review takes the word of somebody who has looked at broken glass.
-func (s *Service) review(ctx context.Context, who Principal, req events.ReviewRun) (events.Answer, error) {
-	return s.toRun(ctx, who, req.ID, &req.Run, record.Input{Kind: record.InReview, Review: &req})
+// reviewOverride records a user's review of an emergency override.
+func (s *Service) reviewOverride(ctx context.Context, who Principal, req events.ReviewRun) (events.Answer, error) {
+	return s.sendRunCommand(ctx, who, req.ID, &req.Run, record.Input{Kind: record.InReview, Review: &req})
 }
 
-// reviews lists the broken glass that waits for a review, of the runs that the
-// principal may read and of the environments for which it may approve.
-func (s *Service) reviews(ctx context.Context, who Principal, req events.ListReviews) (*events.Reviews, error) {
+// listPendingReviews returns the emergency overrides that await review, for the runs
+// that the principal may read and the environments for which it may approve.
+func (s *Service) listPendingReviews(ctx context.Context, who Principal, req events.ListReviews) (*events.Reviews, error) {
 	page := s.o.Index.Reviews(req)
-	runs, err := each(page.Lines, func(line index.Line) (*run.State, error) { return s.lastState(ctx, line.ID) })
+	runs, err := parallelMap(page.Lines, func(line index.Line) (*run.State, error) { return s.loadRunState(ctx, line.ID) })
 	if err != nil {
 		return nil, err
 	}
-	out, reads := events.Reviews{Reviews: []events.ReviewView{}, Next: page.Next}, s.reads(who)
+	out, reads := events.Reviews{Reviews: []events.ReviewView{}, Next: page.Next}, s.runReadFilter(who)
 	for _, st := range runs {
 		if st == nil {
 			continue
 		}
 		for _, g := range st.GlassViews() {
-			if g.ReviewedBy == "" && (reads(st.Workflow) || s.approves(who, st.Workflow, g.Environment)) {
-				g.Environment = s.called(g.Environment)
+			if g.ReviewedBy == "" && (reads(st.Workflow) || s.mayApproveFor(who, st.Workflow, g.Environment)) {
+				g.Environment = s.displayName(g.Environment)
 				out.Reviews = append(out.Reviews, events.ReviewView{Run: st.ID, Title: st.Title, Workflow: st.Workflow, GlassView: g})
 			}
 		}
@@ -38,8 +38,9 @@ func (s *Service) reviews(ctx context.Context, who Principal, req events.ListRev
 	return &out, nil
 }
 
-// approves reports whether a principal may approve runs of a workflow for an environment.
-func (s *Service) approves(who Principal, workflow, environment string) bool {
+// mayApproveFor reports whether a principal may approve runs of a workflow for an
+// environment.
+func (s *Service) mayApproveFor(who Principal, workflow, environment string) bool {
 	w := s.o.Definitions.Current().Workflows[workflow]
-	return w != nil && s.permits(who, workflows.ActRunApprove, workflows.ApprovalOf(w, []string{environment}))
+	return w != nil && s.hasPermission(who, workflows.ActRunApprove, workflows.ApprovalOf(w, []string{environment}))
 }

@@ -18,7 +18,7 @@ import (
 func (s *Service) checkOtherSources(ctx context.Context, who Principal, r *redeployment) error {
 	first, compatible := r.selection.Sources[0], true
 	for _, source := range r.selection.Sources[1:] {
-		original, defs, err := s.findOriginal(ctx, who, r, source)
+		original, defs, err := s.loadOriginalRun(ctx, who, r, source)
 		if err != nil {
 			return err
 		}
@@ -32,24 +32,24 @@ func (s *Service) checkOtherSources(ctx context.Context, who Principal, r *redep
 	for _, source := range slices.Backward(r.selection.Sources) {
 		commands = append(commands, fmt.Sprintf("penstock rollback %s --to %s", r.plan.Environment, source.Run))
 	}
-	return refuse(events.CodeConflict, "the earlier artifacts of %s were deployed separately, with their own settings or approvals, so nothing was started; restore them in this order: %s",
+	return requestErrorf(events.CodeConflict, "the earlier artifacts of %s were deployed separately, with their own settings or approvals, so nothing was started; restore them in this order: %s",
 		r.plan.Environment, strings.Join(commands, ", then "))
 }
 
 // checkMayRedeploy returns an error unless a principal may retry a run.
 func (s *Service) checkMayRedeploy(who Principal, st *run.State, d run.Definitions) error {
-	if resource := workflows.RunOf(d.Workflow); !s.permits(who, workflows.ActRunRetry, resource) {
-		return refuse(events.CodeDenied, "%s may not roll back or restart deployments of %s: %s", who.Name, st.Workflow, s.whyNot(who, workflows.ActRunRetry, resource))
+	if resource := workflows.RunOf(d.Workflow); !s.hasPermission(who, workflows.ActRunRetry, resource) {
+		return requestErrorf(events.CodeDenied, "%s may not roll back or restart deployments of %s: %s", who.Name, st.Workflow, s.denialReason(who, workflows.ActRunRetry, resource))
 	}
 	return nil
 }
 
-// findOriginal loads the records and definitions of the run that made a deployment,
-// if the requester may retry that run.
-func (s *Service) findOriginal(ctx context.Context, who Principal, r *redeployment, source record.DeploymentEntry) (original run.Original, defs run.Definitions, err error) {
-	st, _, d, err := s.state(ctx, source.Run)
-	if p, ok := errors.AsType[*problem](err); ok && p.Code() == events.CodeNotFound {
-		return original, defs, refuse(events.CodeConflict, "the records of run %s, which deployed this version, are gone; start a new run for that version", source.Run)
+// loadOriginalRun loads the records and definitions of the run that made a
+// deployment, if the requester may retry that run.
+func (s *Service) loadOriginalRun(ctx context.Context, who Principal, r *redeployment, source record.DeploymentEntry) (original run.Original, defs run.Definitions, err error) {
+	st, _, d, err := s.loadRun(ctx, source.Run)
+	if p, ok := errors.AsType[*answerError](err); ok && p.Code() == events.CodeNotFound {
+		return original, defs, requestErrorf(events.CodeConflict, "the records of run %s, which deployed this version, are gone; start a new run for that version", source.Run)
 	}
 	if err != nil {
 		return original, defs, err
@@ -61,7 +61,7 @@ func (s *Service) findOriginal(ctx context.Context, who Principal, r *redeployme
 		return original, defs, err
 	}
 	original.State, err = s.findRecord(ctx, source.Run, func(rec *record.Record) bool {
-		i := slices.IndexFunc(rec.Tasks, func(t *events.Task) bool { return deploys(t, r.log.name, source) })
+		i := slices.IndexFunc(rec.Tasks, func(t *events.Task) bool { return isDeployTaskFor(t, r.log.name, source) })
 		if i >= 0 {
 			original.Task = rec.Tasks[i]
 		}
@@ -71,7 +71,7 @@ func (s *Service) findOriginal(ctx context.Context, who Principal, r *redeployme
 		return original, defs, err
 	}
 	if original.State == nil {
-		return original, defs, refuse(events.CodeConflict, "run %s has no record of deploying %s to %s, so its settings are unknown; start a new run for that version",
+		return original, defs, requestErrorf(events.CodeConflict, "run %s has no record of deploying %s to %s, so its settings are unknown; start a new run for that version",
 			source.Run, events.ShortArtifact(source.Artifacts[0].Ref), r.plan.Environment)
 	}
 	for child := original.State; child.Parent != nil; child = original.Parents[len(original.Parents)-1] {
@@ -82,16 +82,16 @@ func (s *Service) findOriginal(ctx context.Context, who Principal, r *redeployme
 			return original, defs, err
 		}
 		if parent == nil {
-			return original, defs, refuse(events.CodeConflict, "the records of run %s are gone, so the approvals of this version are unknown; start a new run for that version", child.Parent.Run)
+			return original, defs, requestErrorf(events.CodeConflict, "the records of run %s are gone, so the approvals of this version are unknown; start a new run for that version", child.Parent.Run)
 		}
 		original.Parents = append(original.Parents, parent)
 	}
 	return original, defs, nil
 }
 
-// deploys reports whether a task carried out a deployment. An imported deployment
-// may lack its path and grant.
-func deploys(t *events.Task, environment string, d record.DeploymentEntry) bool {
+// isDeployTaskFor reports whether a task carried out a deployment. An imported
+// deployment may lack its path and grant.
+func isDeployTaskFor(t *events.Task, environment string, d record.DeploymentEntry) bool {
 	if t.Kind != "deploy" || t.Mode == events.ModeStatus || t.Environment == nil || t.Environment.Name != environment || t.With["undo"] != nil || t.With["action"] != nil {
 		return false
 	}
@@ -103,7 +103,7 @@ func deploys(t *events.Task, environment string, d record.DeploymentEntry) bool 
 
 // findRecord returns the state after the newest record of a run that matches, or nil.
 func (s *Service) findRecord(ctx context.Context, id string, match func(*record.Record) bool) (*run.State, error) {
-	entries, err := s.history(ctx, id)
+	entries, err := s.loadRunRecords(ctx, id)
 	if err != nil {
 		return nil, err
 	}

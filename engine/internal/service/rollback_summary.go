@@ -15,23 +15,24 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// summarize completes the plan that people see before a rollback or restart starts.
-func (s *Service) summarize(ctx context.Context, who Principal, r *redeployment) error {
-	plan, reads := &r.plan, s.reads(who)
-	plan.MayHold = s.permits(who, workflows.ActEnvHold, workflows.EnvironmentOf(r.log.name))
+// completePlan completes the plan that users see before a rollback or restart
+// starts.
+func (s *Service) completePlan(ctx context.Context, who Principal, r *redeployment) error {
+	plan, reads := &r.plan, s.runReadFilter(who)
+	plan.MayHold = s.hasPermission(who, workflows.ActEnvHold, workflows.EnvironmentOf(r.log.name))
 	if err := r.log.describeVersions(plan, r.selection, reads); err != nil {
 		return err
 	}
 	cat := s.o.Definitions.Current()
 	for i := range plan.Approvals {
 		reason := events.WaitReason{Can: plan.Approvals[i].Can}
-		s.withoutLogin(&reason)
+		s.excludeUsersWithoutLogin(&reason)
 		plan.Approvals[i].Can = reason.Can
 	}
 	if err := s.addBlockers(r, cat); err != nil {
 		return err
 	}
-	if drift := s.environment(r.log.name).Drift; drift != "" {
+	if drift := s.describeEnvironment(r.log.name).Drift; drift != "" {
 		plan.Warnings = append(plan.Warnings, fmt.Sprintf("%s differs from its history (%s). This summary shows the history.", plan.Environment, drift))
 	}
 	if r.start.Redeploy.Kind == events.KindRestart {
@@ -54,11 +55,11 @@ func (l *deploymentLog) describeVersions(plan *events.RollbackPlan, sel env.Sele
 			target.Artifacts = append(target.Artifacts, live.Artifact)
 		}
 	}
-	if plan.Target, err = l.view(target, reads); err != nil {
+	if plan.Target, err = l.deploymentView(target, reads); err != nil {
 		return err
 	}
 	if current := sel.Current; current != nil {
-		view, err := l.view(*current, reads)
+		view, err := l.deploymentView(*current, reads)
 		if err != nil {
 			return err
 		}
@@ -113,7 +114,7 @@ func (r *redeployment) addTasks() {
 	h, since := r.log.history, r.selection.Sources[0].Origin().Grant
 	for _, t := range h.Tasks {
 		if t.Grant > since {
-			r.plan.Tasks = append(r.plan.Tasks, events.EnvironmentTask{Run: t.Run, State: t.Path, Kind: t.Kind, At: *milli(t.At)})
+			r.plan.Tasks = append(r.plan.Tasks, events.EnvironmentTask{Run: t.Run, State: t.Path, Kind: t.Kind, At: *optionalTimeFromMillis(t.At)})
 		}
 	}
 	if r.plan.TasksIncomplete = since < h.TasksAfter; r.plan.TasksIncomplete {
@@ -190,11 +191,11 @@ func (s *Service) commitsBetween(ctx context.Context, log *deploymentLog, d *rec
 	if st, err := log.runState(builder); err == nil && st != nil && st.Parent != nil {
 		builders = slices.Insert(builders, 1, st.Parent.Run)
 	}
-	history, err := s.historyOf(ctx, newer.Source.Commit, builders[:min(len(builders), maxBuilders)])
+	history, err := s.findCommitHistory(ctx, newer.Source.Commit, builders[:min(len(builders), maxBuilderRuns)])
 	if err != nil {
 		return change, false, err
 	}
-	if history != nil && s.since(&change, history, older.Source.Commit) && change.Total > 0 {
+	if history != nil && s.fillCommitsSince(&change, history, older.Source.Commit) && change.Total > 0 {
 		return change, true, nil
 	}
 	live := record.LiveArtifact{Artifact: newer, Ancestors: log.history.Ancestry(newer.Ref).Ancestors}

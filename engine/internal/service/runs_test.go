@@ -10,11 +10,11 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// The records of a run do not repeat what nothing reads of its large results.
-// People see them all the same.
-func TestALargeResultIsShownWhole(t *testing.T) {
+// A run's records do not repeat the unread parts of large results, but users still
+// see them.
+func TestGetRun_ShowsLargeResultInFull(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
+	s := newTestEngine(t)
 	s.asAdmin(events.VerbApply, events.Apply{ID: "2", Files: []events.SourceFile{{Name: "w.yaml", Content: `apiVersion: penstock/v1
 kind: TaskKind
 metadata: {name: tell}
@@ -32,12 +32,12 @@ spec:
 `}}}, nil)
 	var r events.RunView
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "1", Workflow: "tells"}, &r)
-	worker, text := s.connect(s.add("worker", "w", "")), strings.Repeat("x", 4000)
+	worker, text := s.connect(s.addPrincipal("worker", "w", "")), strings.Repeat("x", 4000)
 	for range 2 {
 		s.asAdmin(events.VerbGet, events.GetRun{Run: r.ID}, &r)
 		ask := func(verb string, req any) {
 			t.Helper()
-			if a := s.ask(worker, events.WorkerSubject("default", "default", "w", verb), req); a.Status != events.StatusApplied && a.Status != events.StatusAlready {
+			if a := s.request(worker, events.WorkerSubject("default", "default", "w", verb), req); a.Status != events.StatusApplied && a.Status != events.StatusAlready {
 				t.Fatalf("%s: %+v", verb, a)
 			}
 		}

@@ -13,37 +13,37 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// searching is how long one request looks for runs that fit. Who asks goes on
-// where it ended.
-const searching = 2 * time.Second
+// searchTimeBudget is how long one request searches for matching runs. The client
+// continues from the returned cursor.
+const searchTimeBudget = 2 * time.Second
 
-// listed is a run of a list, with its state where that can be read.
-type listed struct {
+// listedRun is a run in a list. Its state is nil if it is unreadable.
+type listedRun struct {
 	view  events.RunView
 	state *run.State
 }
 
-// search finds a page of runs. What the index does not know of them stands in
-// their last records, which are read until the page is full or the time is over.
-func (s *Service) search(ctx context.Context, who Principal, req events.ListRuns) (found []listed, next string, err error) {
+// searchRuns finds a page of runs. For filters that the index cannot apply, it reads
+// each run's last record until the page is full or the time is up.
+func (s *Service) searchRuns(ctx context.Context, who Principal, req events.ListRuns) (found []listedRun, next string, err error) {
 	limit := min(cmp.Or(req.Limit, 50), 1000)
-	has := s.has(req)
-	fits, reads, until := s.fits(ctx, who, req, has), s.reads(who), time.Now().Add(searching)
+	matchesTerms := s.newTermsFilter(req)
+	matches, reads, until := s.newRunFilter(ctx, who, req, matchesTerms), s.runReadFilter(who), time.Now().Add(searchTimeBudget)
 	for {
 		page := s.o.Index.List(req, reads)
-		some, err := each(page.Lines, func(line index.Line) (listed, error) {
-			t, known := s.sought.get(line.ID)
-			if known = known && t.records == line.Records; known && !has(t) {
-				return listed{}, nil
+		some, err := parallelMap(page.Lines, func(line index.Line) (listedRun, error) {
+			t, known := s.searchTermCache.get(line.ID)
+			if known = known && t.recordCount == line.Records; known && !matchesTerms(t) {
+				return listedRun{}, nil
 			}
-			if w, _ := s.waits.get(line.ID); w.state != nil && w.records == line.Records && req.Mine {
-				return listed{run.View(w.state, line.Records), w.state}, nil
+			if w, _ := s.waitingRunCache.get(line.ID); w.state != nil && w.recordCount == line.Records && req.Mine {
+				return listedRun{run.View(w.state, line.Records), w.state}, nil
 			}
-			view, st, err := s.last(ctx, line)
+			view, st, err := s.readLastRecord(ctx, line)
 			if !known && st != nil && (req.By != "" || req.Text != "") {
-				s.sought.keep(view.ID, traitsOf(view, st), 1, mostSought)
+				s.searchTermCache.put(view.ID, searchTermsOf(view, st), 1, maxCachedSearchTerms)
 			}
-			return listed{view, st}, err
+			return listedRun{view, st}, err
 		})
 		if err != nil {
 			return nil, "", err
@@ -52,83 +52,84 @@ func (s *Service) search(ctx context.Context, who Principal, req events.ListRuns
 			if len(found) == limit {
 				return found, found[limit-1].view.ID, nil
 			}
-			if fits(f) {
+			if matches(f) {
 				found = append(found, f)
 			}
 		}
-		if page.Next == "" || !deep(req) || len(found) == limit || time.Now().After(until) {
+		if page.Next == "" || !needsRecordScan(req) || len(found) == limit || time.Now().After(until) {
 			return found, page.Next, nil
 		}
 		req.Cursor, req.Limit = page.Next, min(2*max(req.Limit, 50), 1000)
 	}
 }
 
-// deep reports whether a request asks for what the index does not know.
-func deep(req events.ListRuns) bool {
+// needsRecordScan reports whether a request has filters that the index cannot apply.
+func needsRecordScan(req events.ListRuns) bool {
 	return req.Mine || req.By != "" || req.Environment != "" || req.Text != ""
 }
 
-// fits tells which runs a request asks for. One may have gone on since the index
-// was asked, or be removed.
-func (s *Service) fits(ctx context.Context, who Principal, req events.ListRuns, has func(traits) bool) func(listed) bool {
-	return func(f listed) bool {
+// newRunFilter returns a function that reports whether a run matches a request. A
+// run may have advanced or been deleted since the index lookup.
+func (s *Service) newRunFilter(ctx context.Context, who Principal, req events.ListRuns, matchesTerms func(searchTerms) bool) func(listedRun) bool {
+	return func(f listedRun) bool {
 		v, st := f.view, f.state
 		switch {
 		case v.ID == "" || req.Status != "" && v.Status != req.Status && v.Outcome != req.Status:
 			return false
-		case !deep(req):
+		case !needsRecordScan(req):
 			return true
 		case st == nil:
 			return false
 		}
-		return has(traitsOf(v, st)) && (req.Environment == "" || st.Concerns(req.Environment)) &&
+		return matchesTerms(searchTermsOf(v, st)) && (req.Environment == "" || st.Concerns(req.Environment)) &&
 			(!req.Mine || s.canApprove(ctx, who, st))
 	}
 }
 
-// canApprove reports whether an approval of a principal would count now.
+// canApprove reports whether a principal's approval would count now.
 func (s *Service) canApprove(ctx context.Context, who Principal, st *run.State) bool {
-	d, known := s.decidedBy(ctx, st)
-	return known && s.counts(who, d, st)
+	d, known := s.tryLoadDefinitions(ctx, st)
+	return known && s.canApproveWith(who, d, st)
 }
 
-// counts is canApprove where what decides the run is read already.
-func (s *Service) counts(who Principal, d run.Definitions, st *run.State) bool {
+// canApproveWith is canApprove with definitions that are already loaded.
+func (s *Service) canApproveWith(who Principal, d run.Definitions, st *run.State) bool {
 	in := record.Input{}
-	s.sign(&in, who)
+	s.setSender(&in, who)
 	return run.CanApprove(d, st, in, s.o.Owner.Now())
 }
 
-// traits are the people and the text by which a run is found. They are remembered, so that
-// only the first search reads the records of runs that do not fit.
-type traits struct {
-	records int64
-	people  []string
-	text    string // in lower case
+// searchTerms holds the users and the text by which a run can be found. They are
+// cached, so that only the first search reads the records of runs that do not match.
+type searchTerms struct {
+	recordCount int64
+	users       []string
+	text        string // lowercase
 }
 
-func traitsOf(v events.RunView, st *run.State) traits {
+func searchTermsOf(v events.RunView, st *run.State) searchTerms {
 	commit, _ := st.Inputs["commit"].(string)
-	return traits{v.Records, append([]string{v.RequestedBy}, v.Authors...), strings.ToLower(strings.Join([]string{v.Title, v.ID, st.Source.Commit, commit}, "\n"))}
+	return searchTerms{v.Records, append([]string{v.RequestedBy}, v.Authors...), strings.ToLower(strings.Join([]string{v.Title, v.ID, st.Source.Commit, commit}, "\n"))}
 }
 
-// has tells which traits a request asks for.
-func (s *Service) has(req events.ListRuns) func(traits) bool {
+// newTermsFilter returns a function that reports whether search terms match a
+// request.
+func (s *Service) newTermsFilter(req events.ListRuns) func(searchTerms) bool {
 	names, text := append(s.o.Definitions.Current().NamesOf(req.By), req.By), strings.ToLower(req.Text)
-	return func(t traits) bool {
+	return func(t searchTerms) bool {
 		return strings.Contains(t.text, text) &&
-			(req.By == "" || slices.ContainsFunc(t.people, func(by string) bool { return slices.Contains(names, by) }))
+			(req.By == "" || slices.ContainsFunc(t.users, func(by string) bool { return slices.Contains(names, by) }))
 	}
 }
 
 const (
-	mostSought = 50_000   // runs whose traits are remembered: some 20 MB
-	mostWaits  = 32 << 20 // bytes of records of the runs that are remembered which wait for people
+	maxCachedSearchTerms    = 50_000   // runs; about 20 MB
+	maxWaitingRunCacheBytes = 32 << 20 // total size of the cached runs' records
 )
 
-// waitingRun is a run that waits for people, so that who asks again what waits for them does
-// not have all their records read.
+// waitingRun is the cached state of a run with an open approval, so that users who
+// poll for their approvals do not cause all records to be read again.
 type waitingRun struct {
-	records int64
-	state   *run.State // nobody changes it
+	recordCount int64
+	state       *run.State // read-only
 }

@@ -1,10 +1,10 @@
-// Package service answers the engine's API: what people, bots and workers ask
-// over the bus, and the same over HTTP.
+// Package service implements the engine's API for users, bots and workers, on the
+// bus and over HTTP.
 //
-// Who asks is not what a request says. On the bus it is the token of the
-// subject, below which the server lets nobody else publish, and the account
-// that the server names; over HTTP it is the principal whose token was shown.
-// Deny is the default: what changes something asks the roles in force.
+// The caller's identity never comes from the request body. On the bus it comes from
+// the subject token, under which the server lets nobody else publish, and from the
+// account that the server reports. Over HTTP it comes from the bearer token. Access
+// is denied by default: every change is checked against the active roles.
 package service
 
 import (
@@ -39,17 +39,17 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// Principal is who asks.
+// Principal is an authenticated caller.
 type Principal struct {
 	Kind   string   // "user", "admin", "worker", "publisher"
 	Name   string   //
-	Pool   string   // of a worker
-	Groups []string // that a login proved
+	Pool   string   // set for workers
+	Groups []string // groups from the identity provider
 	Via    string   // "bus" or "http"
 }
 
-// Owner is whatever owns the partition of an aggregate: in this process or in
-// another engine.
+// Owner reaches the owner of an aggregate's partition, in this process or in another
+// engine.
 type Owner interface {
 	Do(ctx context.Context, agg, id string, in record.Input) events.Answer
 	Go(ctx context.Context, agg, id string, in record.Input, reply func(events.Answer))
@@ -59,7 +59,7 @@ type Owner interface {
 	Now() int64
 }
 
-// Options configure a Service.
+// Options configures a Service.
 type Options struct {
 	Owner       Owner
 	Definitions *definitions.Store
@@ -68,104 +68,105 @@ type Options struct {
 	Journal     journal.Journal
 	Audit       audit.Store
 	Partitions  Partitions
-	Notes       *audit.Notes // of what stands in no record; may be nil
+	Notes       *audit.Notes // audits actions that have no record; may be nil
 	Broker      *broker.Broker
 	Secrets     *secrets.Store
-	Connections *connect.Store                                             // nil where there are none
-	Mirrors     jetstream.KeyValue                                         // what is remembered of them
-	Tell        func(source, typ string, at time.Time, h events.Happening) // publishes an event that stands in no record
+	Connections *connect.Store                                             // may be nil
+	Mirrors     jetstream.KeyValue                                         // stored status of connections
+	Tell        func(source, typ string, at time.Time, h events.Happening) // publishes an event that is not part of a record
 	Changed     func(ctx context.Context) error                            // called after definitions changed
-	// Info tells what the engine is, without runs and workers.
+	// Info returns the engine's status, without runs and workers.
 	Info func(ctx context.Context) events.ServerInfo
-	// OtherEpochs has the other engines do what Epochs does here; nil where
-	// there can be none. What has not been heard of is an error, beside the rest.
+	// OtherEpochs runs Epochs on the other engines. It may be nil if there are none. If
+	// some do not respond, it returns the other results with an error.
 	OtherEpochs func(ctx context.Context, by string, req events.NewEpoch) ([]events.Epoch, error)
-	// AcceptClock has all engines believe their clocks.
+	// AcceptClock makes all engines trust their clocks.
 	AcceptClock func(ctx context.Context) ([]events.EngineClock, error)
-	// TimersHeld says why no timer of a run fires, and nothing when they do.
+	// TimersHeld returns why the timers of a run are suspended, or "".
 	TimersHeld func(run string) string
-	// Hello is told of every worker's hello, for the other engines; may be nil.
+	// Hello forwards each worker announcement to the other engines. It may be nil.
 	Hello func(pool string, h events.Hello)
-	// CredentialsChanged is called after one was made, renewed or revoked, with
-	// the renewed one. All engines know of it when it returns.
+	// CredentialsChanged is called after a credential is created, renewed or revoked;
+	// renewed is set for a renewal. It returns once all engines have seen the change.
 	CredentialsChanged func(ctx context.Context, renewed *bus.Credential)
 	// Key signs evidence.
 	Key ed25519.PrivateKey
 	Log *slog.Logger
 }
 
-// Service answers requests.
+// Service handles API requests.
 type Service struct {
-	o        Options
-	record   jetstream.JetStream
-	work     jetstream.JetStream
-	notify   jetstream.JetStream
-	ext      jetstream.JetStream
-	validate *validator.Validate
-	workers  *workerList
-	readers  *readers
-	repeats  repeats[*events.Applied]
-	epochs   repeats[*events.Epochs]
+	o          Options
+	engineJS   jetstream.JetStream
+	workJS     jetstream.JetStream
+	notifyJS   jetstream.JetStream
+	extJS      jetstream.JetStream
+	validate   *validator.Validate
+	workers    *workerRegistry
+	longPolls  *longPollLimiter
+	applyCalls singleflight[*events.Applied]
+	epochCalls singleflight[*events.Epochs]
 
-	verifying verifying // one verification at a time
-	artifacts *bus.Artifacts
-	prepared  sync.Map // [2]string{pool, kind} whose consumer is there
-	looked    sync.Map // [3]string{kind, name, verb} → the last day on which somebody did that
-	halfRead  halfRead // by reports
-	measured  *measured
-	sought    memory[string, traits]                   // by run
-	waits     memory[string, waitingRun]               // by run
-	usedBy    sync.Map                                 // digest of an artifact → a workflow whose run has it
-	told      memory[[2]string, *events.CommitHistory] // by run and commit
-	bringing  memory[string, events.RunSource]         // by identity of the event
-	debts     flagDebts
+	verifications      verificationRunner
+	artifacts          *bus.Artifacts
+	createdConsumers   sync.Map // set of [2]string{pool, kind}
+	lastAuditDay       sync.Map // [3]string{kind, name, verb} → date of the last note; see auditOncePerDay
+	reportOpenRuns     openRunCache
+	measuresCache      *measuresCache
+	searchTermCache    cache[string, searchTerms]              // by run
+	waitingRunCache    cache[string, waitingRun]               // by run
+	workflowByArtifact sync.Map                                // artifact digest → a workflow with a run that refers to it
+	commitHistoryCache cache[[2]string, *events.CommitHistory] // by run and commit
+	eventSourceCache   cache[string, events.RunSource]         // by event ID
+	staleFlags         staleFlagCache
 }
 
-// New makes a service.
+// New returns a Service.
 func New(o Options) (*Service, error) {
-	s := &Service{o: o, validate: validator.New(validator.WithRequiredStructEnabled()), workers: newWorkerList(), readers: newReaders(), epochs: repeats[*events.Epochs]{brief: true}, measured: newMeasured()}
+	s := &Service{o: o, validate: validator.New(validator.WithRequiredStructEnabled()), workers: newWorkerRegistry(), longPolls: newLongPollLimiter(), epochCalls: singleflight[*events.Epochs]{noResultCache: true}, measuresCache: newMeasuresCache()}
 	var errs [5]error
-	s.work, errs[0] = jetstream.New(o.Broker.Work)
-	s.notify, errs[1] = jetstream.New(o.Broker.Notify)
-	s.ext, errs[2] = jetstream.New(o.Broker.Ext)
+	s.workJS, errs[0] = jetstream.New(o.Broker.Work)
+	s.notifyJS, errs[1] = jetstream.New(o.Broker.Notify)
+	s.extJS, errs[2] = jetstream.New(o.Broker.Ext)
 	s.artifacts, errs[3] = bus.NewArtifacts(o.Broker.Work)
-	s.record, errs[4] = jetstream.New(o.Broker.Engine)
+	s.engineJS, errs[4] = jetstream.New(o.Broker.Engine)
 	return s, errors.Join(errs[:]...)
 }
 
-// problem is an answer that refuses or fails, as an error.
-type problem struct{ answer events.Answer }
+// answerError is an error that carries a rejected or failed response.
+type answerError struct{ answer events.Answer }
 
-func (p *problem) Error() string { return p.answer.Reason }
+func (p *answerError) Error() string { return p.answer.Reason }
 
-// Code is the code of the answer, for callers that make answers of their own.
-func (p *problem) Code() string { return p.answer.Code }
+// Code returns the error code, for callers that build their own responses.
+func (p *answerError) Code() string { return p.answer.Code }
 
-func refuse(code, format string, args ...any) error {
-	return &problem{events.Answer{Status: events.StatusError, Code: code, Reason: fmt.Sprintf(format, args...)}}
+func requestErrorf(code, format string, args ...any) error {
+	return &answerError{events.Answer{Status: events.StatusError, Code: code, Reason: fmt.Sprintf(format, args...)}}
 }
 
-// busy asks for a repeat after some milliseconds.
-func busy(after int64, format string, args ...any) error {
-	return &problem{events.Answer{Status: events.StatusBusy, RetryAfter: after, Reason: fmt.Sprintf(format, args...)}}
+// busyErrorf returns an error that asks the client to retry after retryAfterMs
+// milliseconds.
+func busyErrorf(retryAfterMs int64, format string, args ...any) error {
+	return &answerError{events.Answer{Status: events.StatusBusy, RetryAfter: retryAfterMs, Reason: fmt.Sprintf(format, args...)}}
 }
 
-// applied gives an error for the answer to a command that was not carried out.
-func applied(a events.Answer) error {
+// errorUnlessApplied returns an error if a command was not carried out.
+func errorUnlessApplied(a events.Answer) error {
 	if a.Status == events.StatusApplied || a.Status == events.StatusAlready {
 		return nil
 	}
-	return &problem{a}
+	return &answerError{a}
 }
 
-// later is an answer that is there when a record is stored. It is called with
-// whoever is to be told, who must not block, and does not wait.
-type later func(ctx context.Context, reply func(events.Answer))
+// deferredAnswer delivers a response once a record is stored. It does not block, and
+// neither may reply.
+type deferredAnswer func(ctx context.Context, reply func(events.Answer))
 
-// Handle answers one request.
+// Handle handles one request and returns its response.
 func (s *Service) Handle(ctx context.Context, who Principal, verb string, body []byte) events.Answer {
 	reply := make(chan events.Answer, 1)
-	s.begin(ctx, who, verb, body, func(a events.Answer) { reply <- a })
+	s.handleAsync(ctx, who, verb, body, func(a events.Answer) { reply <- a })
 	select {
 	case a := <-reply:
 		return a
@@ -175,67 +176,68 @@ func (s *Service) Handle(ctx context.Context, who Principal, verb string, body [
 	case a := <-reply: // both were ready
 		return a
 	default:
-		return failure(ctx.Err())
+		return errorToAnswer(ctx.Err())
 	}
 }
 
-// begin answers one request: reply is called once with the answer, before
-// begin returns unless that is there later.
-func (s *Service) begin(ctx context.Context, who Principal, verb string, body []byte, reply func(events.Answer)) {
-	a, follows := s.answer(ctx, who, verb, body)
-	if follows == nil {
-		s.note(ctx, who, verb, body, a)
+// handleAsync handles one request and calls reply exactly once: before it returns,
+// unless the response is deferred.
+func (s *Service) handleAsync(ctx context.Context, who Principal, verb string, body []byte, reply func(events.Answer)) {
+	a, deferred := s.dispatch(ctx, who, verb, body)
+	if deferred == nil {
+		s.auditRequest(ctx, who, verb, body, a)
 		reply(a)
 		return
 	}
-	follows(ctx, func(a events.Answer) {
-		s.note(ctx, who, verb, body, a)
+	deferred(ctx, func(a events.Answer) {
+		s.auditRequest(ctx, who, verb, body, a)
 		reply(a)
 	})
 }
 
-// answer gives the answer to a request, or says that it follows. A request
-// that a handler cannot take stops nobody else: its panic is an answer.
-func (s *Service) answer(ctx context.Context, who Principal, verb string, body []byte) (a events.Answer, follows later) {
+// dispatch authorizes a request, calls its handler and returns either a response or
+// a deferred one. A panic in the handler becomes an error response, so that other
+// requests are unaffected.
+func (s *Service) dispatch(ctx context.Context, who Principal, verb string, body []byte) (a events.Answer, deferred deferredAnswer) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.o.Log.Error("cannot answer a request", "verb", verb, "by", who.Name, "panic", p, "stack", string(debug.Stack()))
 			a = events.Answer{Status: events.StatusError, Code: events.CodeInternal, Reason: fmt.Sprintf("the engine cannot answer %s: %v", verb, p)}
-			follows = nil
+			deferred = nil
 		}
 	}()
-	o := byVerb[verb]
+	o := operationsByVerb[verb]
 	if o == nil {
-		return failure(refuse(events.CodeNotFound, "there is no verb %q", verb)), nil
+		return errorToAnswer(requestErrorf(events.CodeNotFound, "there is no verb %q", verb)), nil
 	}
-	who = s.grouped(who)
-	if err := s.mayAsk(who, o); err != nil {
-		return failure(err), nil
+	who = s.withGroups(who)
+	if err := s.authorizeOperation(who, o); err != nil {
+		return errorToAnswer(err), nil
 	}
-	result, err := o.answer(s, ctx, who, body)
+	result, err := o.handle(s, ctx, who, body)
 	if err != nil {
-		return failure(err), nil
+		return errorToAnswer(err), nil
 	}
 	switch r := result.(type) {
 	case events.Answer:
 		return r, nil
-	case later:
+	case deferredAnswer:
 		return a, r
 	}
 	a = events.Answer{Status: events.StatusApplied}
 	if a.Result, err = json.Marshal(result); err != nil {
-		return failure(err), nil
+		return errorToAnswer(err), nil
 	}
 	return a, nil
 }
 
-func failure(err error) events.Answer {
-	var p *problem
+func errorToAnswer(err error) events.Answer {
+	var p *answerError
 	if errors.As(err, &p) {
 		return p.answer
 	}
 	if owner := new(cluster.Unanswered); errors.As(err, &owner) {
-		return forPeople(owner.Answer)
+		return persistentBusyToError(owner.Answer)
 	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return events.Answer{Status: events.StatusBusy, Reason: "no answer in time; repeat with the same id"}
@@ -246,95 +248,97 @@ func failure(err error) events.Answer {
 	return events.Answer{Status: events.StatusError, Code: events.CodeInternal, Reason: err.Error()}
 }
 
-// unreachable are errors of a store that may answer again.
-var unreachable = []error{nats.ErrTimeout, nats.ErrNoResponders, nats.ErrDisconnected, nats.ErrConnectionClosed, nats.ErrConnectionReconnecting,
+// transientStoreErrors are the store errors that may go away on retry.
+var transientStoreErrors = []error{nats.ErrTimeout, nats.ErrNoResponders, nats.ErrDisconnected, nats.ErrConnectionClosed, nats.ErrConnectionReconnecting,
 	jetstream.ErrNoStreamResponse}
 
-// isTransient reports whether the store may well answer when it is asked again.
+// isTransient reports whether a store error may go away on retry.
 func isTransient(err error) bool {
-	return bus.StoreErrorOf(err) == bus.StoreNoLeader || slices.ContainsFunc(unreachable, func(why error) bool { return errors.Is(err, why) })
+	return bus.StoreErrorOf(err) == bus.StoreNoLeader || slices.ContainsFunc(transientStoreErrors, func(why error) bool { return errors.Is(err, why) })
 }
 
-// stored turns the server's answer that it takes no more into a refusal.
-func (s *Service) stored(what string, err error) error {
+// wrapStoreFull converts a "store full" error to a CodeFull response that states the
+// consequence. It returns other errors unchanged.
+func (s *Service) wrapStoreFull(consequence string, err error) error {
 	if bus.StoreErrorOf(err) != bus.StoreFull {
 		return err
 	}
 	if why := s.o.Broker.Full(); why != nil {
 		err = why
 	}
-	return refuse(events.CodeFull, "the store takes no more, and %s: %v", what, err)
+	return requestErrorf(events.CodeFull, "the store takes no more, and %s: %v", consequence, err)
 }
 
-// read decodes and validates a request.
-func (s *Service) read(who Principal, body []byte, req any) error {
+// parseRequest decodes and validates a request, and resolves its environment name.
+func (s *Service) parseRequest(who Principal, body []byte, req any) error {
 	switch req := req.(type) {
-	case *none:
+	case *emptyRequest:
 		return nil
 	case *json.RawMessage:
 		*req = body
 		return nil
 	}
-	if err := s.decode(body, req); err != nil || who.Kind == bus.KindWorker { // whose work is done: it counts also where a key is there twice
+	if err := s.decodeAndValidate(body, req); err != nil || who.Kind == bus.KindWorker { // accept duplicate keys from workers, so that finished work is not lost
 		return err
 	}
 	if err := events.KeysOnce(body); err != nil {
-		return refuse(events.CodeInvalid, "the request is not clear: %v", err)
+		return requestErrorf(events.CodeInvalid, "the request is not clear: %v", err)
 	}
-	if at := reflect.ValueOf(req).Elem().FieldByName("Environment"); at.Kind() == reflect.String { // by whatever name people call it
+	if at := reflect.ValueOf(req).Elem().FieldByName("Environment"); at.Kind() == reflect.String { // accept any of the environment's names
 		at.SetString(s.o.Definitions.Current().Known(at.String()))
 	}
 	return nil
 }
 
-// called is the present name of an environment, for people.
-func (s *Service) called(environment string) string {
+// displayName returns the current name of an environment, which users see.
+func (s *Service) displayName(environment string) string {
 	return s.o.Definitions.Current().Called(environment)
 }
 
-// decode decodes and validates a request.
-func (s *Service) decode(body []byte, req any) error {
+// decodeAndValidate decodes a JSON request and checks its validate tags.
+func (s *Service) decodeAndValidate(body []byte, req any) error {
 	if len(body) == 0 {
 		body = []byte("{}")
 	}
 	if err := events.DecodeJSON(body, req); err != nil {
-		return refuse(events.CodeInvalid, "the request is not the JSON that is asked for: %v", err)
+		return requestErrorf(events.CodeInvalid, "the request is not the JSON that is asked for: %v", err)
 	}
 	err := s.validate.Struct(req)
 	var fields validator.ValidationErrors
 	if errors.As(err, &fields) {
 		f := fields[0]
-		return refuse(events.CodeInvalid, "the request's field %s does not satisfy %q", f.Field(), f.ActualTag()+cmp.Or(prefixed("=", f.Param()), ""))
+		return requestErrorf(events.CodeInvalid, "the request's field %s does not satisfy %q", f.Field(), f.ActualTag()+cmp.Or(prefixIfSet("=", f.Param()), ""))
 	}
 	return nil
 }
 
-func prefixed(prefix, s string) string {
+func prefixIfSet(prefix, s string) string {
 	if s == "" {
 		return ""
 	}
 	return prefix + s
 }
 
-// sign says in an input who it is from.
-func (s *Service) sign(in *record.Input, who Principal) {
+// setSender records the principal in an input.
+func (s *Service) setSender(in *record.Input, who Principal) {
 	in.By, in.Groups, in.Admin, in.Via = who.Name, who.Groups, who.Kind == "admin", who.Via
 	in.Named = in.Admin && s.o.Definitions.Owner() != ""
 }
 
-// command runs an input on an aggregate and passes the answer on.
-func (s *Service) command(ctx context.Context, who Principal, agg, id string, in record.Input) events.Answer {
-	s.sign(&in, who)
-	a := forPeople(s.o.Owner.Do(ctx, agg, id, in))
+// sendCommand sends an input to an aggregate on behalf of a principal and returns
+// the response.
+func (s *Service) sendCommand(ctx context.Context, who Principal, agg, id string, in record.Input) events.Answer {
+	s.setSender(&in, who)
+	a := persistentBusyToError(s.o.Owner.Do(ctx, agg, id, in))
 	if a.Code == events.CodeDenied {
-		a.Reason = s.explained(ctx, who, id, in, a.Reason)
+		a.Reason = s.explainDenial(ctx, who, id, in, a.Reason)
 	}
 	return a
 }
 
-// forPeople makes errors of what will stay busy until somebody does something:
-// people want to know; programs may repeat it.
-func forPeople(a events.Answer) events.Answer {
+// persistentBusyToError turns a "busy" response into an error if it will last until
+// an operator acts, so that users see it instead of waiting.
+func persistentBusyToError(a events.Answer) events.Answer {
 	if a.Code == events.CodeFull || a.Code == events.CodeStopped {
 		a.Status = events.StatusError
 	}

@@ -13,71 +13,71 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// noteBegin is what a sign-in is called in the audit log.
-const noteBegin = "session.begin"
+// verbSessionBegin is the verb of a sign-in in the audit log.
+const verbSessionBegin = "session.begin"
 
-// SignIn begins a session in a browser for who has a token, or the secret of a
-// link, and gives the session's secret. An error is for that person.
+// SignIn starts a browser session from a token or the secret of a sign-in link, and
+// returns the session's secret. Errors are meant for the user.
 func (s *Service) SignIn(ctx context.Context, token, agent string) (secret string, err error) {
 	in, err := s.o.Broker.SignIn(token, agent)
 	if err != nil {
-		s.refusedSignIn("", err)
+		s.auditFailedSignIn("", err)
 		return "", err
 	}
-	s.signedIn(ctx, "console", in.Session)
+	s.afterSignIn(ctx, "console", in.Session)
 	return in.Secret, nil
 }
 
-// signedIn carries on when a session has begun: it is in the audit log, and all
-// engines know it.
-func (s *Service) signedIn(ctx context.Context, via string, one events.Session) {
-	s.noteDone(ctx, Principal{Kind: one.Kind, Name: one.Name, Via: via}, noteBegin, one)
+// afterSignIn writes a new session to the audit log and propagates it to all
+// engines.
+func (s *Service) afterSignIn(ctx context.Context, via string, session events.Session) {
+	s.auditAction(ctx, Principal{Kind: session.Kind, Name: session.Name, Via: via}, verbSessionBegin, session)
 	s.o.CredentialsChanged(ctx, nil)
 }
 
-// refusedSignIn writes down that somebody was not signed in, who claimed to have a
-// name, if any.
-func (s *Service) refusedSignIn(claimed string, why error) {
+// auditFailedSignIn writes a failed sign-in to the audit log, with the claimed name
+// if there is one.
+func (s *Service) auditFailedSignIn(claimed string, why error) {
 	if s.o.Notes != nil {
-		s.o.Notes.Refused(audit.Note{At: s.Now().UnixMilli(), By: claimed, Via: "console", Verb: noteBegin, Status: events.StatusError, Code: events.CodeDenied, Reason: why.Error()})
+		s.o.Notes.Refused(audit.Note{At: s.Now().UnixMilli(), By: claimed, Via: "console", Verb: verbSessionBegin, Status: events.StatusError, Code: events.CodeDenied, Reason: why.Error()})
 	}
 }
 
-// signInLink makes an address that signs who asks in.
-func (s *Service) signInLink(ctx context.Context, who Principal, _ none) (*events.SignInLink, error) {
+// createSignInLink returns a URL that signs the caller in.
+func (s *Service) createSignInLink(ctx context.Context, who Principal, _ emptyRequest) (*events.SignInLink, error) {
 	at := s.o.Info(ctx).HTTP
 	if at == "" {
-		return nil, refuse(events.CodeConflict, "this server has no web console: it runs with --http none")
+		return nil, requestErrorf(events.CodeConflict, "this server has no web console: it runs with --http none")
 	}
 	link, err := s.o.Broker.BeginSession(who.Kind, who.Name, events.Session{For: events.SessionLink, By: broker.ByCredential})
 	if err != nil {
-		return nil, refuse(events.CodeDenied, "%v", err)
+		return nil, requestErrorf(events.CodeDenied, "%v", err)
 	}
 	s.o.CredentialsChanged(ctx, nil)
-	// What stands behind # is sent to no server, so it gets into no log.
+	// Browsers do not send the fragment to servers, so the secret stays out of logs.
 	return &events.SignInLink{URL: strings.TrimSuffix(at, "/") + "/signin#" + link.Secret, EndsAt: link.EndsAt}, nil
 }
 
-// sessions lists who is signed in.
-func (s *Service) sessions(_ context.Context, who Principal, req events.ListSessions) (*events.Sessions, error) {
+// listSessions returns the active sessions.
+func (s *Service) listSessions(_ context.Context, who Principal, req events.ListSessions) (*events.Sessions, error) {
 	if req.Name != "" && req.Name != who.Name && who.Kind != bus.KindAdmin {
-		return nil, refuse(events.CodeDenied, "only an administrator may see the sessions of others, and %s is a %s", who.Name, who.Kind)
+		return nil, requestErrorf(events.CodeDenied, "only an administrator may see the sessions of others, and %s is a %s", who.Name, who.Kind)
 	}
-	return &events.Sessions{Sessions: s.sessionsOf(who, req.Name)}, nil
+	return &events.Sessions{Sessions: s.visibleSessions(who, req.Name)}, nil
 }
 
-// sessionsOf gives the sessions that a principal may see, of one person where that
-// is asked for.
-func (s *Service) sessionsOf(who Principal, name string) []events.Session {
+// visibleSessions returns the sessions that a principal may see, limited to one user
+// if name is set.
+func (s *Service) visibleSessions(who Principal, name string) []events.Session {
 	return slices.DeleteFunc(append([]events.Session{}, s.o.Broker.Sessions()...), func(one events.Session) bool {
 		return one.Name != who.Name && who.Kind != bus.KindAdmin || name != "" && one.Name != name
 	})
 }
 
-// endSession signs somebody out.
+// endSession signs a user out.
 func (s *Service) endSession(ctx context.Context, who Principal, req events.EndSession) (*events.Sessions, error) {
 	out := events.Sessions{Sessions: []events.Session{}}
-	for _, one := range s.sessionsOf(who, req.Name) {
+	for _, one := range s.visibleSessions(who, req.Name) {
 		if req.Session != "" && one.ID != req.Session {
 			continue
 		}
@@ -86,66 +86,68 @@ func (s *Service) endSession(ctx context.Context, who Principal, req events.EndS
 			return nil, err
 		}
 		for _, one := range ended {
-			s.noteDone(ctx, who, events.VerbEndSession, one)
+			s.auditAction(ctx, who, events.VerbEndSession, one)
 		}
 		out.Sessions = append(out.Sessions, ended...)
 	}
 	if len(out.Sessions) == 0 {
-		return nil, refuse(events.CodeNotFound, "no such session goes on among those that %s may end; penstock auth session list shows them", who.Name)
+		return nil, requestErrorf(events.CodeNotFound, "no such session goes on among those that %s may end; penstock auth session list shows them", who.Name)
 	}
 	s.o.CredentialsChanged(ctx, nil)
 	return &out, nil
 }
 
-// Login is somebody whom an OpenID provider proves.
+// Login is a user whom an OpenID provider has authenticated.
 type Login struct {
 	Issuer, Subject string
-	Name            string   // by which the provider calls the person
+	Name            string   // user name at the provider
 	Groups          []string // "oidc:release-managers"
 }
 
-// identity is the kind of identities that an OpenID provider proves.
-const identity = "oidc:"
+// oidcIdentityPrefix starts the identities that an OpenID provider authenticates.
+const oidcIdentityPrefix = "oidc:"
 
-// Login begins a session in a browser for somebody whom an OpenID provider proves,
-// and gives its secret. An error is for that person.
+// Login starts a browser session for a user whom an OpenID provider has
+// authenticated, and returns its secret. Errors are meant for the user.
 func (s *Service) Login(ctx context.Context, who Login, agent string) (secret string, err error) {
-	in, err := s.login(ctx, who, events.SessionBrowser, agent)
+	in, err := s.beginOIDCSession(ctx, who, events.SessionBrowser, agent)
 	return in.Secret, err
 }
 
-// LoginCommand gives the command line of such a person a credential that ends.
+// LoginCommand returns an expiring CLI credential for a user whom an OpenID provider
+// has authenticated.
 func (s *Service) LoginCommand(ctx context.Context, who Login, agent string) (c bus.Credential, err error) {
 	if s.o.Broker.External() {
-		return c, refuse(events.CodeConflict, "the command line speaks to a NATS server that has users of its own here, so it needs a credential of one of them")
+		return c, requestErrorf(events.CodeConflict, "the command line speaks to a NATS server that has users of its own here, so it needs a credential of one of them")
 	}
-	in, err := s.login(ctx, who, events.SessionCommand, agent)
+	in, err := s.beginOIDCSession(ctx, who, events.SessionCommand, agent)
 	if err != nil {
 		return c, err
 	}
-	return *s.addressed(ctx, s.o.Broker.LoginCredential(in)), nil
+	return *s.withServerDetails(ctx, s.o.Broker.LoginCredential(in)), nil
 }
 
-func (s *Service) login(ctx context.Context, who Login, what, agent string) (in broker.SignedIn, err error) {
+func (s *Service) beginOIDCSession(ctx context.Context, who Login, purpose, agent string) (in broker.SignedIn, err error) {
 	cat, of := s.o.Definitions.Current(), broker.Subject{Issuer: who.Issuer, ID: who.Subject}
-	exactly, named := cat.UserByIdentity(identity+who.Subject), cat.UserByIdentity(identity+who.Name)
+	exactly, named := cat.UserByIdentity(oidcIdentityPrefix+who.Subject), cat.UserByIdentity(oidcIdentityPrefix+who.Name)
 	name := cmp.Or(exactly, named, s.o.Broker.OfLogin(of), who.Name)
 	if person := cat.Person(name); person != name {
-		err = fmt.Errorf("%s is another name of %s in the Roles documents; an administrator lists '%s%s' there, too", name, person, identity, who.Name)
-		s.refusedSignIn(who.Name, err)
+		err = fmt.Errorf("%s is another name of %s in the Roles documents; an administrator lists '%s%s' there, too", name, person, oidcIdentityPrefix, who.Name)
+		s.auditFailedSignIn(who.Name, err)
 		return in, err
 	}
-	in, err = s.o.Broker.BeginLogin(name, of, named != "", exactly != "", events.Session{For: what, By: who.Issuer, Agent: agent, Groups: who.Groups})
+	in, err = s.o.Broker.BeginLogin(name, of, named != "", exactly != "", events.Session{For: purpose, By: who.Issuer, Agent: agent, Groups: who.Groups})
 	if err != nil {
-		s.refusedSignIn(who.Name, err)
+		s.auditFailedSignIn(who.Name, err)
 		return in, err
 	}
-	s.signedIn(ctx, "console", in.Session)
+	s.afterSignIn(ctx, "console", in.Session)
 	return in, nil
 }
 
-// grouped is a person with the groups that hold roles now.
-func (s *Service) grouped(who Principal) Principal {
+// withGroups returns a user with those of the user's groups that currently hold
+// roles.
+func (s *Service) withGroups(who Principal) Principal {
 	if who.Groups != nil || who.Kind != bus.KindUser && who.Kind != bus.KindAdmin {
 		return who
 	}

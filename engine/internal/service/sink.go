@@ -11,29 +11,29 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// sinkSet makes a connection to an address that gets CDEvents.
-func (s *Service) sinkSet(ctx context.Context, who Principal, req *events.SetConnection) (*events.ConnectionSet, error) {
+// setSinkConnection creates or updates a connection that sends CDEvents to a URL.
+func (s *Service) setSinkConnection(ctx context.Context, who Principal, req *events.SetConnection) (*events.ConnectionSet, error) {
 	c, err := s.o.Connections.Get(cmp.Or(req.Name, req.Kind))
 	if err == nil && c.Kind != req.Kind {
-		return nil, refuse(events.CodeConflict, "the connection %s is one to %s: choose another name for this one", c.Name, c.Kind)
+		return nil, requestErrorf(events.CodeConflict, "the connection %s is one to %s: choose another name for this one", c.Name, c.Kind)
 	}
 	secrets := maps.Clone(req.Secrets)
-	if len(secrets) == 0 && (req.URL == "" || req.URL == c.URL) { // another address does not get the secret of this one
+	if len(secrets) == 0 && (req.URL == "" || req.URL == c.URL) { // do not send the stored secret to another URL
 		secrets = c.Secrets
 	}
 	c = connect.Connection{Name: cmp.Or(req.Name, req.Kind), Kind: req.Kind, URL: cmp.Or(req.URL, c.URL), By: who.Name, At: s.Now(), Secrets: secrets}
 	if c.URL == "" {
-		return nil, refuse(events.CodeInvalid, "CDEvents need an address that takes them: penstock connect cdevents --url URL")
+		return nil, requestErrorf(events.CodeInvalid, "CDEvents need an address that takes them: penstock connect cdevents --url URL")
 	}
 	if to, err := url.Parse(c.URL); err != nil || to.Host == "" || to.Scheme != "https" && to.Scheme != "http" {
-		return nil, refuse(events.CodeInvalid, "CDEvents are posted to an address that begins with https:// or http://, not %q", c.URL)
+		return nil, requestErrorf(events.CodeInvalid, "CDEvents are posted to an address that begins with https:// or http://, not %q", c.URL)
 	}
-	if err := cmp.Or(readable(&c), (&connect.Sink{Connection: c}).Check()); err != nil {
-		return nil, refuse(events.CodeInvalid, "%v", err)
+	if err := cmp.Or(validateConnectionSecrets(&c), (&connect.Sink{Connection: c}).Check()); err != nil {
+		return nil, requestErrorf(events.CodeInvalid, "%v", err)
 	}
 	if err := s.putConnection(ctx, c); err != nil {
 		return nil, err
 	}
-	s.noteDone(ctx, who, events.VerbConnectionSet, map[string]any{"name": c.Name, "kind": c.Kind, "url": c.URL, "secrets": slices.Sorted(maps.Keys(req.Secrets))})
+	s.auditAction(ctx, who, events.VerbConnectionSet, map[string]any{"name": c.Name, "kind": c.Kind, "url": c.URL, "secrets": slices.Sorted(maps.Keys(req.Secrets))})
 	return &events.ConnectionSet{Connection: s.connectionView(ctx, c)}, nil
 }

@@ -12,21 +12,21 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// wholeCommit is the name of a commit that no other one has.
-var wholeCommit = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
+// fullCommitPattern matches an unabbreviated commit hash.
+var fullCommitPattern = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
 
-// maxStarters is how many runs are asked, each for the one that it started.
-const maxStarters = 5
+// maxStarterDepth is how far the chain of runs that started each other is followed.
+const maxStarterDepth = 5
 
-// sourceOf tells which commit a run is about: the one that it built, that its
-// inputs name, that the event brought which started it, that the run is about
-// which did, or that is deployed elsewhere already. It is nil where nothing names one.
-func (s *Service) sourceOf(ctx context.Context, d run.Definitions, st *run.State) (*events.RunSource, error) {
+// findRunSource returns the commit that a run is for, or nil. It tries what the run
+// built, its inputs, the event that started it, the run that started it, and the
+// artifact that it promotes.
+func (s *Service) findRunSource(ctx context.Context, d run.Definitions, st *run.State) (*events.RunSource, error) {
 	var found events.RunSource
 	first := st
-	for range maxStarters {
-		fill(&found, asSource(st.Source))
-		fill(&found, namedIn(st.Inputs))
+	for range maxStarterDepth {
+		mergeSource(&found, toRunSource(st.Source))
+		mergeSource(&found, sourceFromFields(st.Inputs))
 		starter := ""
 		switch {
 		case st.Parent != nil:
@@ -34,17 +34,17 @@ func (s *Service) sourceOf(ctx context.Context, d run.Definitions, st *run.State
 		case st.Cause != nil && strings.HasPrefix(st.Cause.Source, "/penstock/workflow/"):
 			starter = st.Cause.Source[strings.LastIndexByte(st.Cause.Source, '/')+1:]
 		case st.Cause != nil:
-			e, err := s.brought(ctx, st)
+			e, err := s.triggerEventSource(ctx, st)
 			if err != nil {
 				return nil, err
 			}
-			fill(&found, e)
+			mergeSource(&found, e)
 		}
 		if starter == "" || found.Commit != "" && found.Repository != "" {
 			break
 		}
 		var err error
-		if st, err = s.lastState(ctx, starter); err != nil {
+		if st, err = s.loadRunState(ctx, starter); err != nil {
 			return nil, err
 		}
 		if st == nil {
@@ -52,7 +52,7 @@ func (s *Service) sourceOf(ctx context.Context, d run.Definitions, st *run.State
 		}
 	}
 	if found.Commit == "" {
-		fill(&found, s.promoted(d, first))
+		mergeSource(&found, s.promotedSource(d, first))
 	}
 	if found.Commit == "" {
 		return nil, nil
@@ -60,25 +60,25 @@ func (s *Service) sourceOf(ctx context.Context, d run.Definitions, st *run.State
 	return &found, nil
 }
 
-// promoted is what an artifact was built from that a run takes from one environment
-// to another.
-func (s *Service) promoted(d run.Definitions, st *run.State) events.RunSource {
+// promotedSource returns the source of the artifact that a run promotes between
+// environments.
+func (s *Service) promotedSource(d run.Definitions, st *run.State) events.RunSource {
 	for _, environment := range run.Enters(d.Workflow, d.Now) {
-		if b, _ := s.brings(d, st, environment); b.Commit != "" {
-			return asSource(b)
+		if b, _ := s.incomingSource(d, st, environment); b.Commit != "" {
+			return toRunSource(b)
 		}
 	}
 	return events.RunSource{}
 }
 
-func asSource(s record.Source) events.RunSource {
+func toRunSource(s record.Source) events.RunSource {
 	return events.RunSource{Repository: s.Repository, Commit: s.Commit, Branch: s.Branch, Tag: s.Tag}
 }
 
-// fill completes what is known of a source. A branch and a tag are those of their
-// own commit. Of several addresses the last one counts: a build may use a copy.
-func fill(s *events.RunSource, more events.RunSource) {
-	if !wholeCommit.MatchString(more.Commit) {
+// mergeSource fills in the missing fields of s. A branch or tag is used only with
+// its own commit. The last repository URL wins, because a build may use a mirror.
+func mergeSource(s *events.RunSource, more events.RunSource) {
+	if !fullCommitPattern.MatchString(more.Commit) {
 		more.Commit = ""
 	}
 	if s.Commit == "" {
@@ -88,12 +88,12 @@ func fill(s *events.RunSource, more events.RunSource) {
 		s.Branch, s.Tag = more.Branch, more.Tag
 	}
 	if s.Repository == "" || s.Commit == more.Commit && strings.Contains(more.Repository, ":") {
-		s.Repository = public(more.Repository)
+		s.Repository = stripUserInfo(more.Repository)
 	}
 }
 
-// public is an address without the password that it may hold.
-func public(repository string) string {
+// stripUserInfo removes any user name and password from a repository URL.
+func stripUserInfo(repository string) string {
 	if u, err := url.Parse(repository); err == nil && u.Host != "" && u.User != nil {
 		u.User = nil
 		return u.String()
@@ -101,9 +101,9 @@ func public(repository string) string {
 	return repository
 }
 
-// namedIn reads a source from inputs or the customData of an event, by the names
-// that the library and the events of forges use.
-func namedIn(values map[string]any) (s events.RunSource) {
+// sourceFromFields reads a source from inputs or an event's customData, using the
+// field names of the library and of Git provider events.
+func sourceFromFields(values map[string]any) (s events.RunSource) {
 	text := func(names ...string) string {
 		for _, name := range names {
 			if v, ok := values[name].(string); ok && v != "" {
@@ -113,24 +113,24 @@ func namedIn(values map[string]any) (s events.RunSource) {
 		return ""
 	}
 	s = events.RunSource{Repository: text("repository"), Commit: text("commit", "sha"), Branch: text("branch"), Tag: text("tag")}
-	if address := text("url"); strings.HasSuffix(address, ".git") { // else it may be that of an application
+	if address := text("url"); strings.HasSuffix(address, ".git") { // otherwise it may be an application's URL
 		s.Repository = address
 	}
 	return s
 }
 
-// maxBrought is of how many events it is remembered what they have brought.
-const maxBrought = 1000
+// maxCachedEventSources is how many events' sources are cached.
+const maxCachedEventSources = 1000
 
-// brought is the source that the event names which has started a run, as long as
-// the event is stored.
-func (s *Service) brought(ctx context.Context, st *run.State) (found events.RunSource, err error) {
+// triggerEventSource returns the source named by the event that started a run, as
+// long as that event is stored.
+func (s *Service) triggerEventSource(ctx context.Context, st *run.State) (found events.RunSource, err error) {
 	publisher, isEvent := strings.CutPrefix(st.RequestedBy, "event:")
 	if !isEvent {
-		publisher = "user:" + st.RequestedBy // as the router names people
+		publisher = "user:" + st.RequestedBy // the router's name for users
 	}
 	id := record.Derive("event", publisher, st.Cause.Source, st.Cause.ID)
-	if found, known := s.bringing.get(id); known {
+	if found, known := s.eventSourceCache.get(id); known {
 		return found, nil
 	}
 	list, err := s.o.Journal.History(ctx, events.LogSubject(record.Event, id))
@@ -138,16 +138,16 @@ func (s *Service) brought(ctx context.Context, st *run.State) (found events.RunS
 		return found, err
 	}
 	if len(list) > 0 {
-		found = readBrought(list[0].Data)
+		found = decodeEventSource(list[0].Data)
 	}
-	s.bringing.keep(id, found, 1, maxBrought)
+	s.eventSourceCache.put(id, found, 1, maxCachedEventSources)
 	return found, nil
 }
 
-func readBrought(data []byte) events.RunSource {
+func decodeEventSource(data []byte) events.RunSource {
 	r, err := record.Decode(data)
 	if err != nil {
-		return events.RunSource{} // its partition is stopped, which is told elsewhere
+		return events.RunSource{} // its partition is stopped, which is reported elsewhere
 	}
 	var e events.Event
 	var d struct {
@@ -156,8 +156,8 @@ func readBrought(data []byte) events.RunSource {
 	if json.Unmarshal(r.In.Event, &e) != nil || json.Unmarshal(e.Data, &d) != nil {
 		return events.RunSource{}
 	}
-	source := namedIn(d.Custom)
-	if address, ok := d.Custom["url"].(string); ok && address != "" { // the repository of an event is its name
+	source := sourceFromFields(d.Custom)
+	if address, ok := d.Custom["url"].(string); ok && address != "" { // an event's repository field has only the name
 		source.Repository = address
 	}
 	return source

@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const sourced = `apiVersion: penstock/v1
+const runSourceYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: ship}
 spec:
@@ -31,9 +31,9 @@ spec:
     done: {final: succeeded}
 `
 
-func TestARunKnowsTheCommitThatItIsAbout(t *testing.T) {
-	s := newStand(t)
-	s.asAdmin(events.VerbApply, events.Apply{ID: "sourced", Files: []events.SourceFile{{Name: "s.yaml", Content: sourced}}}, nil)
+func TestGetRun_ResolvesSourceCommit(t *testing.T) {
+	s := newTestEngine(t)
+	s.asAdmin(events.VerbApply, events.Apply{ID: "sourced", Files: []events.SourceFile{{Name: "s.yaml", Content: runSourceYAML}}}, nil)
 	commit := strings.Repeat("1f2e", 10)
 	source := func(id string) string {
 		var r events.RunView
@@ -62,7 +62,7 @@ func TestARunKnowsTheCommitThatItIsAbout(t *testing.T) {
 		var list events.RunList
 		s.asAdmin(events.VerbList, events.ListRuns{}, &list)
 		seen = nil
-		for _, r := range list.Runs { // the run that the event has started, and the one that this has
+		for _, r := range list.Runs { // the run that the event started, and its child
 			if source(r.ID) == want {
 				seen = append(seen, r.Workflow)
 			}

@@ -11,43 +11,43 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// stopEnvironment takes away what is deployed in an environment. That is a run
-// of the workflow which had deployed it, with one state: the same rules,
-// policies, windows and lock count as for its deployments.
+// stopEnvironment stops what is deployed in an environment. It starts a single-state
+// run under the workflow that deployed it, so the same rules, policies, windows and
+// lock apply.
 func (s *Service) stopEnvironment(ctx context.Context, who Principal, req events.StopEnvironment) (*events.RunView, error) {
 	cat := s.o.Definitions.Current()
 	e := s.o.Index.Environment(req.Environment)
 	switch {
 	case e == nil && cat.Environments[req.Environment] == nil:
-		return nil, s.noEnvironment(req.Environment)
+		return nil, s.environmentNotFound(req.Environment)
 	case e == nil || e.Deployed == nil || e.Deployed.Artifact == "":
-		return nil, refuse(events.CodeConflict, "nothing is deployed in %s", s.called(req.Environment))
+		return nil, requestErrorf(events.CodeConflict, "nothing is deployed in %s", s.displayName(req.Environment))
 	case cat.Environments[req.Environment] == nil:
-		return nil, refuse(events.CodeConflict, "the definition of environment %s is gone, and with it where it is; put it in force again until this is done", s.called(req.Environment))
+		return nil, requestErrorf(events.CodeConflict, "the definition of environment %s is gone, and with it where it is; put it in force again until this is done", s.displayName(req.Environment))
 	}
-	st, _, d, err := s.state(ctx, e.Deployed.Run)
+	st, _, d, err := s.loadRun(ctx, e.Deployed.Run)
 	if err != nil {
 		return nil, err
 	}
-	if !s.permits(who, workflows.ActRunRetry, workflows.RunOf(d.Workflow)) {
-		return nil, refuse(events.CodeDenied, "%s may not stop what %s deploys: it takes the permission %s", who.Name, st.Workflow, workflows.ActRunRetry)
+	if !s.hasPermission(who, workflows.ActRunRetry, workflows.RunOf(d.Workflow)) {
+		return nil, requestErrorf(events.CodeDenied, "%s may not stop what %s deploys: it takes the permission %s", who.Name, st.Workflow, workflows.ActRunRetry)
 	}
-	effect, _ := replaced{d: e.Deployed}.by(st, e.Name)
-	req.Environment = s.called(req.Environment)
-	doc, err := stopping(e.Deployed.Artifact, poolOf(d.Workflow, effect), st.Workflow, req)
+	effect, _ := replacedDeployment{deployment: e.Deployed}.findEffect(st, e.Name)
+	req.Environment = s.displayName(req.Environment)
+	doc, err := newStopWorkflow(e.Deployed.Artifact, deploymentPool(d.Workflow, effect), st.Workflow, req)
 	if err != nil {
 		return nil, err
 	}
 	catalog, err := s.o.Definitions.Beside(ctx, st.Workflow, doc)
 	if err != nil {
-		return nil, s.stored("nothing was stopped", err)
+		return nil, s.wrapStoreFull("nothing was stopped", err)
 	}
 	return s.startRun(ctx, who, req.ID, record.Start{Run: record.Derive("stop", who.Kind, who.Name, req.ID, req.Environment),
 		Workflow: st.Workflow, Catalog: catalog, Inputs: record.Values{"reason": req.Reason}})
 }
 
-// poolOf is the pool of the workers that have made a deployment.
-func poolOf(w *workflows.Workflow, e *run.Effect) string {
+// deploymentPool returns the worker pool that made a deployment.
+func deploymentPool(w *workflows.Workflow, e *run.Effect) string {
 	if e == nil || w.Spec.States[e.State] == nil {
 		return ""
 	}
@@ -61,11 +61,12 @@ func poolOf(w *workflows.Workflow, e *run.Effect) string {
 	return st.Pool
 }
 
-// stopping is a workflow that takes an artifact away from an environment. A
-// worker that does not know how leaves it there, and says so by its outputs.
-func stopping(artifact, pool, name string, req events.StopEnvironment) ([]byte, error) {
+// newStopWorkflow returns a workflow that stops or removes an artifact in an
+// environment. A worker that does not support this leaves the artifact running and
+// reports it in its outputs.
+func newStopWorkflow(artifact, pool, name string, req events.StopEnvironment) ([]byte, error) {
 	if strings.Contains(artifact, "${{") {
-		return nil, refuse(events.CodeConflict, "what is deployed in %s has a name that cannot be written into a workflow: %q", req.Environment, artifact)
+		return nil, requestErrorf(events.CodeConflict, "what is deployed in %s has a name that cannot be written into a workflow: %q", req.Environment, artifact)
 	}
 	action := "stop"
 	if req.Remove {

@@ -11,76 +11,75 @@ import (
 )
 
 const (
-	// verifyPatience is how long a request that names no time waits: shorter than
-	// who asks waits for an answer.
-	verifyPatience = 3 * time.Second
-	// verifyAbandoned is after how long a verification ends that nobody asks for.
-	verifyAbandoned = 90 * time.Second
+	// defaultVerifyWait is how long a request waits if it specifies no time. It is
+	// shorter than the client's timeout.
+	defaultVerifyWait = 3 * time.Second
+	// verifyIdleTimeout cancels a verification that nobody has polled for this long.
+	verifyIdleTimeout = 90 * time.Second
 )
 
-// verifying is the verification that is under way, or the last one. There is
-// one at a time: it takes memory for what it has read.
-type verifying struct {
-	mu  sync.Mutex
-	now *verification
+// verificationRunner holds the current or most recent verification. It runs one at a
+// time, because each uses memory for what it has read.
+type verificationRunner struct {
+	mu      sync.Mutex
+	current *verificationJob
 }
 
-// verification is a verification that goes on while nobody waits for it.
-type verification struct {
-	of      string // what it verifies, and for which request
-	over    chan struct{}
-	report  events.AuditReport // from here on valid when it is over
-	err     error
-	abandon *time.Timer
+// verificationJob is a verification that runs in the background.
+type verificationJob struct {
+	key       string // what it verifies, and the request ID
+	done      chan struct{}
+	report    events.AuditReport // report and err are valid once done is closed
+	err       error
+	idleTimer *time.Timer
 }
 
-func (v *verification) ended() bool {
+func (v *verificationJob) isDone() bool {
 	select {
-	case <-v.over:
+	case <-v.done:
 		return true
 	default:
 		return false
 	}
 }
 
-// join gives the verification with a name, and begins it where there is none;
-// nil while there is another one.
-func (v *verifying) join(ctx context.Context, of string, verify func(context.Context) (*audit.Report, error)) *verification {
+// startOrJoin returns the job with the given key, starting it if necessary. It
+// returns nil while another job is running.
+func (v *verificationRunner) startOrJoin(ctx context.Context, key string, verify func(context.Context) (*audit.Report, error)) *verificationJob {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.now != nil && v.now.of == of {
-		v.now.abandon.Reset(verifyAbandoned)
-		return v.now
+	if v.current != nil && v.current.key == key {
+		v.current.idleTimer.Reset(verifyIdleTimeout)
+		return v.current
 	}
-	if v.now != nil && !v.now.ended() {
+	if v.current != nil && !v.current.isDone() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), longestVerification)
-	begun := &verification{of: of, over: make(chan struct{}), abandon: time.AfterFunc(verifyAbandoned, cancel)}
-	v.now = begun
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), verificationTimeout)
+	job := &verificationJob{key: key, done: make(chan struct{}), idleTimer: time.AfterFunc(verifyIdleTimeout, cancel)}
+	v.current = job
 	go func() {
 		defer cancel()
-		defer close(begun.over)
-		defer begun.abandon.Stop()
+		defer close(job.done)
+		defer job.idleTimer.Stop()
 		r, err := verify(ctx)
-		begun.report, begun.err = report(r), err
+		job.report, job.err = toAuditReport(r), err
 	}()
-	return begun
+	return job
 }
 
-// leave forgets a verification whose result was given, unless it can be asked
-// for again.
-func (v *verifying) leave(given *verification) {
+// discard forgets a job whose result was delivered.
+func (v *verificationRunner) discard(job *verificationJob) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.now == given {
-		v.now = nil
+	if v.current == job {
+		v.current = nil
 	}
 }
 
-// verifyAudit verifies a partition, the audit log by itself, or everything. It
-// may take longer than anybody waits for an answer: then the answer is busy, and
-// the next request finds what has been done.
+// verifyAudit verifies a partition, the audit log alone, or everything. If that
+// takes longer than the request waits, the response is "busy", and a later request
+// picks up the result.
 func (s *Service) verifyAudit(ctx context.Context, who Principal, req events.VerifyAudit) (*events.AuditReport, error) {
 	v := &audit.Verifier{Log: s.o.Journal, Store: s.o.Audit, Definitions: s.o.Definitions}
 	what, verify := "the audit log", func(ctx context.Context) (*audit.Report, error) { return audit.VerifyLog(ctx, s.o.Audit) }
@@ -91,23 +90,23 @@ func (s *Service) verifyAudit(ctx context.Context, who Principal, req events.Ver
 		what = fmt.Sprint("partition ", *req.Partition)
 		verify = func(ctx context.Context) (*audit.Report, error) { return v.Partition(ctx, *req.Partition, time.Time{}) }
 	}
-	job := s.verifying.join(ctx, what+" "+req.ID, verify)
+	job := s.verifications.startOrJoin(ctx, what+" "+req.ID, verify)
 	if job == nil {
-		return nil, busy(500, "another verification is under way; try again when it is over")
+		return nil, busyErrorf(500, "another verification is under way; try again when it is over")
 	}
-	patience := verifyPatience
+	wait := defaultVerifyWait
 	if req.Wait > 0 {
-		patience = time.Duration(req.Wait) * time.Millisecond
+		wait = time.Duration(req.Wait) * time.Millisecond
 	}
 	select {
-	case <-job.over:
-	case <-time.After(patience):
-		return nil, busy(500, "the verification is under way; ask again for its result")
+	case <-job.done:
+	case <-time.After(wait):
+		return nil, busyErrorf(500, "the verification is under way; ask again for its result")
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 	if req.ID == "" || job.err != nil {
-		s.verifying.leave(job)
+		s.verifications.discard(job)
 	}
 	out := job.report
 	out.All = req.All

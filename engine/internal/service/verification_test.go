@@ -8,10 +8,11 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/audit"
 )
 
-// Who asks again waits for the same verification; it ends when nobody does.
-func TestAVerificationThatTakesLongDoesNotBeginAnew(t *testing.T) {
+// A repeated request joins the same verification, which is canceled when nobody
+// polls it.
+func TestVerificationRunner_JoinsRunningJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var v verifying
+		var v verificationRunner
 		begun, finish := 0, make(chan struct{})
 		verify := func(ctx context.Context) (*audit.Report, error) {
 			begun++
@@ -22,22 +23,22 @@ func TestAVerificationThatTakesLongDoesNotBeginAnew(t *testing.T) {
 				return &audit.Report{}, ctx.Err()
 			}
 		}
-		first := v.join(t.Context(), "all 1", verify)
-		if again := v.join(t.Context(), "all 1", verify); again != first {
+		first := v.startOrJoin(t.Context(), "all 1", verify)
+		if again := v.startOrJoin(t.Context(), "all 1", verify); again != first {
 			t.Error("a repeat of the request begins another one")
 		}
-		if other := v.join(t.Context(), "all 2", verify); other != nil {
+		if other := v.startOrJoin(t.Context(), "all 2", verify); other != nil {
 			t.Error("two are under way at once")
 		}
 		close(finish)
-		<-first.over
-		if again := v.join(t.Context(), "all 1", verify); again != first || first.report.Records != 7 || begun != 1 {
+		<-first.done
+		if again := v.startOrJoin(t.Context(), "all 1", verify); again != first || first.report.Records != 7 || begun != 1 {
 			t.Errorf("its result is asked for again: %+v, begun %d times", first.report, begun)
 		}
 
 		finish = make(chan struct{})
-		second := v.join(t.Context(), "all 2", verify)
-		<-second.over // after verifyAbandoned
+		second := v.startOrJoin(t.Context(), "all 2", verify)
+		<-second.done // after verifyIdleTimeout
 		if second.err == nil {
 			t.Error("nobody asks for it, and it goes on")
 		}

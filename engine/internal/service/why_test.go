@@ -13,8 +13,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// A run starts a child run by a message, so it knows the child a moment before there is one.
-func TestAChildRunThatIsNamedCanBeAskedFor(t *testing.T) {
+// A run starts its child with a message, so it knows the child's ID before the child
+// exists.
+func TestCompleteWaitReasons_WaitsForChildRun(t *testing.T) {
 	s := &Service{o: Options{Index: index.New(), TimersHeld: func(string) string { return "" }}}
 	child := events.WaitReason{What: "child", Run: "inner", Summary: "waits for run inner", Next: []string{"penstock why inner"}}
 
@@ -22,18 +23,18 @@ func TestAChildRunThatIsNamedCanBeAskedFor(t *testing.T) {
 	over, cancel := context.WithCancel(t.Context())
 	cancel()
 	waiting := []events.WaitReason{child}
-	if s.complete(over, nil, run.Definitions{}, outer, waiting); waiting[0].Summary != "waits for run inner; it has not begun yet" || waiting[0].Next != nil {
+	if s.completeWaitReasons(over, nil, run.Definitions{}, outer, waiting); waiting[0].Summary != "waits for run inner; it has not begun yet" || waiting[0].Next != nil {
 		t.Errorf("before the child has begun: %+v", waiting[0])
 	}
 
 	go s.o.Index.Observe(partition.Entry{Aggregate: record.Run, ID: "inner", V: 1})
 	waiting = []events.WaitReason{child}
-	if s.complete(t.Context(), nil, run.Definitions{}, outer, waiting); !s.o.Index.Has("inner") || waiting[0].Summary != child.Summary || len(waiting[0].Next) != 1 {
+	if s.completeWaitReasons(t.Context(), nil, run.Definitions{}, outer, waiting); !s.o.Index.Has("inner") || waiting[0].Summary != child.Summary || len(waiting[0].Next) != 1 {
 		t.Errorf("when it begins: %+v", waiting[0])
 	}
 }
 
-func TestAnApprovalSaysThatNoWorkerWouldDeployAfterIt(t *testing.T) {
+func TestAddUnservedWarning(t *testing.T) {
 	set, problems := parse.Files([]parse.File{{Name: "d.yaml", Content: []byte(`apiVersion: penstock/v1
 kind: Environment
 metadata: {name: far}
@@ -53,20 +54,20 @@ spec:
 	if d.Workflow == nil {
 		t.Fatal(problems)
 	}
-	s := &Service{workers: newWorkerList()}
+	s := &Service{workers: newWorkerRegistry()}
 	said := func() string {
 		var w events.WaitReason
-		s.inVain(d, &run.State{}, &w)
+		s.addUnservedWarning(d, &run.State{}, &w)
 		return w.Summary
 	}
 	hello := func(target string) {
-		s.workers.hello(events.DefaultPool, events.Hello{Worker: target, Kinds: []string{"deploy"}, TargetKinds: []string{target}})
+		s.workers.recordHello(events.DefaultPool, events.Hello{Worker: target, Kinds: []string{"deploy"}, TargetKinds: []string{target}})
 	}
 	hello("local")
 	if got := said(); got != "" {
 		t.Errorf("before all workers could say hello: %s", got)
 	}
-	s.workers.from = s.workers.from.Add(-workerSilence)
+	s.workers.startedAt = s.workers.startedAt.Add(-workerTimeout)
 	if got := said(); !strings.Contains(got, "no live worker deploys to a target kubernetes") {
 		t.Errorf("with a worker of another target: %q", got)
 	}

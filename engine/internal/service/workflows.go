@@ -10,17 +10,18 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// workflows says which workflows a principal can read and start, and with which inputs.
-func (s *Service) workflows(_ context.Context, who Principal, req events.ListWorkflows) (*events.Workflows, error) {
-	cat, r := s.o.Definitions.Current(), s.reader(who)
+// listWorkflows returns the workflows that a principal may read, with their inputs
+// and whether the principal may start them.
+func (s *Service) listWorkflows(_ context.Context, who Principal, req events.ListWorkflows) (*events.Workflows, error) {
+	cat, r := s.o.Definitions.Current(), s.readAccess(who)
 	if req.Workflow != "" {
-		w, err := s.workflow(who, req.Workflow)
+		w, err := s.lookupReadableWorkflow(who, req.Workflow)
 		if err != nil {
 			return nil, err
 		}
-		v := workflowView(w, s.permits(who, workflows.ActRunStart, workflows.RunOf(w)))
+		v := workflowView(w, s.hasPermission(who, workflows.ActRunStart, workflows.RunOf(w)))
 		if !v.Start {
-			v.WhyNot = s.whyNot(who, workflows.ActRunStart, workflows.RunOf(w))
+			v.WhyNot = s.denialReason(who, workflows.ActRunStart, workflows.RunOf(w))
 		}
 		return &events.Workflows{Workflows: []events.WorkflowView{v}}, nil
 	}
@@ -28,20 +29,20 @@ func (s *Service) workflows(_ context.Context, who Principal, req events.ListWor
 	for _, name := range slices.Sorted(maps.Keys(cat.Workflows)) {
 		if r.Document(workflows.KindWorkflow, name) {
 			w := cat.Workflows[name]
-			list.Workflows = append(list.Workflows, workflowView(w, s.permits(who, workflows.ActRunStart, workflows.RunOf(w))))
+			list.Workflows = append(list.Workflows, workflowView(w, s.hasPermission(who, workflows.ActRunStart, workflows.RunOf(w))))
 		}
 	}
 	return &list, nil
 }
 
-// workflow finds a workflow in force that the principal may read.
-func (s *Service) workflow(who Principal, name string) (*workflows.Workflow, error) {
+// lookupReadableWorkflow returns an active workflow if the principal may read it.
+func (s *Service) lookupReadableWorkflow(who Principal, name string) (*workflows.Workflow, error) {
 	w := s.o.Definitions.Current().Workflows[name]
 	if w == nil {
-		return nil, refuse(events.CodeNotFound, "there is no workflow %q; penstock definitions lists those that there are", name)
+		return nil, requestErrorf(events.CodeNotFound, "there is no workflow %q; penstock definitions lists those that there are", name)
 	}
-	if !s.reader(who).Document(workflows.KindWorkflow, name) {
-		return nil, s.unread(who, workflows.KindWorkflow, name, "the workflow "+name)
+	if !s.readAccess(who).Document(workflows.KindWorkflow, name) {
+		return nil, s.readDeniedError(who, workflows.KindWorkflow, name, "the workflow "+name)
 	}
 	return w, nil
 }

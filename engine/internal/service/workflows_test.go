@@ -9,7 +9,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const greeting = `apiVersion: penstock/v1
+const greetingYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: greeting, description: says hello}
 spec:
@@ -21,10 +21,10 @@ spec:
   states: {done: {final: succeeded}}
 `
 
-func TestWorkflowsSayWhatTheyTakeAndWhoMayStartThem(t *testing.T) {
+func TestListWorkflows_ShowsInputsAndStartPermission(t *testing.T) {
 	t.Parallel()
-	s := newTeams(t)
-	s.asAdmin(events.VerbApply, events.Apply{ID: "2", Files: []events.SourceFile{{Name: "greeting.yaml", Content: greeting}}}, nil)
+	s := newTeamsFixture(t)
+	s.asAdmin(events.VerbApply, events.Apply{ID: "2", Files: []events.SourceFile{{Name: "greeting.yaml", Content: greetingYAML}}}, nil)
 
 	var list events.Workflows
 	s.asAdmin(events.VerbWorkflows, events.ListWorkflows{Workflow: "greeting"}, &list)
@@ -36,7 +36,7 @@ func TestWorkflowsSayWhatTheyTakeAndWhoMayStartThem(t *testing.T) {
 
 	seen := func(who string) string {
 		var list events.Workflows
-		if a := s.as[who](events.VerbWorkflows, nil); json.Unmarshal(a.Result, &list) != nil {
+		if a := s.asUser[who](events.VerbWorkflows, nil); json.Unmarshal(a.Result, &list) != nil {
 			t.Fatalf("%s: %+v", who, a)
 		}
 		var names []string
@@ -53,11 +53,11 @@ func TestWorkflowsSayWhatTheyTakeAndWhoMayStartThem(t *testing.T) {
 			t.Errorf("%s sees %q, want %q", who, got, want)
 		}
 	}
-	if a := s.as["aino"](events.VerbWorkflows, events.ListWorkflows{Workflow: "shop"}); !strings.Contains(string(a.Result), "ana") {
+	if a := s.asUser["aino"](events.VerbWorkflows, events.ListWorkflows{Workflow: "shop"}); !strings.Contains(string(a.Result), "ana") {
 		t.Errorf("aino is not told who may start shop: %+v %s", a, a.Result)
 	}
 	for name, code := range map[string]string{"pay": events.CodeDenied, "nothing": events.CodeNotFound} {
-		if a := s.as["ana"](events.VerbWorkflows, events.ListWorkflows{Workflow: name}); a.Code != code {
+		if a := s.asUser["ana"](events.VerbWorkflows, events.ListWorkflows{Workflow: name}); a.Code != code {
 			t.Errorf("ana asks for %s: %+v", name, a)
 		}
 	}

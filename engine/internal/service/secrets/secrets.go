@@ -1,11 +1,11 @@
-// Package secrets keeps the values of secret inputs of runs.
+// Package secrets stores the values of runs' secret inputs.
 //
-// Records, events and everything that is made of them hold a mask, which stands
-// for a value and tells nothing of it. The value itself is in a bucket of its own, which
-// all engines share and no backup has, from before the record that starts its run
-// until that run has ended. There it is encrypted, so that nobody meets it who
-// looks through files. The key lies beside it: whoever has the whole store can
-// read it.
+// Records, events and everything derived from them contain only a mask, which
+// identifies a value without revealing it. The value is stored in a separate bucket
+// that all engines share and that backups exclude, from before its run starts until
+// the run finishes. It is encrypted, so that it does not show up in a search through
+// files. The key is in the same bucket, so anyone with the whole store can decrypt
+// it.
 package secrets
 
 import (
@@ -30,21 +30,21 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Store keeps values. It is safe for concurrent use.
+// Store holds secret values. It is safe for concurrent use.
 type Store struct {
-	kv     jetstream.KeyValue
-	js     jetstream.JetStream
-	digest []byte // the key of digests
-	seal   cipher.AEAD
+	kv        jetstream.KeyValue
+	js        jetstream.JetStream
+	digestKey []byte // HMAC key for Digest
+	aead      cipher.AEAD
 }
 
 const (
-	keyEntry = "key"
-	values   = "value." // begins the key of a value; the run and the digest follow
-	named    = "named." // begins the key of one that belongs to no run; its name follows
+	masterKeyEntry   = "key"
+	runValuePrefix   = "value." // followed by the run ID and the digest
+	namedValuePrefix = "named." // for values that belong to no run; followed by the name
 )
 
-// Open opens the bucket. The first engine chooses the key.
+// Open opens the bucket. The first engine generates the master key.
 func Open(ctx context.Context, js jetstream.JetStream) (*Store, error) {
 	kv, err := broker.Bucket(ctx, js, events.BucketSecrets)
 	if err != nil {
@@ -52,20 +52,20 @@ func Open(ctx context.Context, js jetstream.JetStream) (*Store, error) {
 	}
 	key := make([]byte, 32)
 	rand.Read(key)
-	if _, err := kv.Create(ctx, keyEntry, key); err != nil && !errors.Is(err, jetstream.ErrKeyExists) {
+	if _, err := kv.Create(ctx, masterKeyEntry, key); err != nil && !errors.Is(err, jetstream.ErrKeyExists) {
 		return nil, fmt.Errorf("bucket %s: %w", events.BucketSecrets, err)
 	}
-	e, err := kv.Get(ctx, keyEntry)
+	e, err := kv.Get(ctx, masterKeyEntry)
 	if err != nil {
 		return nil, fmt.Errorf("bucket %s: %w", events.BucketSecrets, err)
 	}
 	s := &Store{kv: kv, js: js}
-	return s, s.derive(e.Value())
+	return s, s.deriveKeys(e.Value())
 }
 
-// derive makes the keys from the one that is stored.
-func (s *Store) derive(key []byte) (err error) {
-	if s.digest, err = hkdf.Key(sha256.New, key, nil, "digests", 32); err != nil {
+// deriveKeys derives the digest and encryption keys from the master key.
+func (s *Store) deriveKeys(key []byte) (err error) {
+	if s.digestKey, err = hkdf.Key(sha256.New, key, nil, "digests", 32); err != nil {
 		return err
 	}
 	sealing, err := hkdf.Key(sha256.New, key, nil, "values", 32)
@@ -76,36 +76,36 @@ func (s *Store) derive(key []byte) (err error) {
 	if err != nil {
 		return err
 	}
-	s.seal, err = cipher.NewGCMWithRandomNonce(block)
+	s.aead, err = cipher.NewGCMWithRandomNonce(block)
 	return err
 }
 
-// Digest stands for texts, in their order, and tells nothing of them to whoever
-// lacks the key: a short one cannot be found by trying.
+// Digest returns a keyed hash of a sequence of strings. Without the key, even short
+// strings cannot be recovered by brute force.
 func (s *Store) Digest(texts ...string) string {
-	h := hmac.New(sha256.New, s.digest)
+	h := hmac.New(sha256.New, s.digestKey)
 	for _, text := range texts {
 		fmt.Fprintf(h, "%d:%s", len(text), text)
 	}
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
-// Mask gives the mask of a value that a run has as an input. That of another run
-// is another one, so that nobody finds a value by starting runs with guesses.
+// Mask returns the mask for the value of a run's input. Masks differ between runs,
+// so that nobody can confirm a guess by starting a run with it.
 func (s *Store) Mask(id, input, value string) string {
 	return run.Mask(s.Digest("input", id, input, value))
 }
 
-func entry(id, mask string) string { return values + id + "." + run.MaskDigest(mask) }
+func runValueKey(id, mask string) string { return runValuePrefix + id + "." + run.MaskDigest(mask) }
 
-// keep stores a value, sealed, under a key of the bucket.
-func (s *Store) keep(ctx context.Context, key string, value []byte) error {
-	_, err := s.kv.Put(ctx, key, s.seal.Seal(nil, nil, value, []byte(key)))
+// putEncrypted encrypts a value and stores it under a key.
+func (s *Store) putEncrypted(ctx context.Context, key string, value []byte) error {
+	_, err := s.kv.Put(ctx, key, s.aead.Seal(nil, nil, value, []byte(key)))
 	return err
 }
 
-// kept gives the value under a key; false if there is none.
-func (s *Store) kept(ctx context.Context, key string) (value []byte, found bool, err error) {
+// getDecrypted returns the decrypted value for a key, and whether it exists.
+func (s *Store) getDecrypted(ctx context.Context, key string) (value []byte, found bool, err error) {
 	e, err := s.kv.Get(ctx, key)
 	if errors.Is(err, jetstream.ErrKeyNotFound) {
 		return nil, false, nil
@@ -113,26 +113,25 @@ func (s *Store) kept(ctx context.Context, key string) (value []byte, found bool,
 	if err != nil {
 		return nil, false, err
 	}
-	if value, err = s.seal.Open(nil, nil, e.Value(), []byte(key)); err != nil {
+	if value, err = s.aead.Open(nil, nil, e.Value(), []byte(key)); err != nil {
 		return nil, false, fmt.Errorf("it is not what was stored: %w", err)
 	}
 	return value, true, nil
 }
 
-// Put keeps the value of a mask until the run has ended.
+// Put stores the value of a mask until the run has finished.
 func (s *Store) Put(ctx context.Context, id, mask, value string) error {
-	if err := s.keep(ctx, entry(id, mask), []byte(value)); err != nil {
+	if err := s.putEncrypted(ctx, runValueKey(id, mask), []byte(value)); err != nil {
 		return fmt.Errorf("keep a secret input of run %s: %w", id, err)
 	}
 	return nil
 }
 
-// Get gives the values of masks that a run keeps; of one that it does not keep
-// there is none.
+// Get returns the values of a run's masks. It omits masks that have no stored value.
 func (s *Store) Get(ctx context.Context, id string, masks []string) (map[string]string, error) {
 	values := map[string]string{}
 	for _, mask := range masks {
-		value, found, err := s.kept(ctx, entry(id, mask))
+		value, found, err := s.getDecrypted(ctx, runValueKey(id, mask))
 		if err != nil {
 			return nil, fmt.Errorf("a secret input of run %s: %w", id, err)
 		}
@@ -143,17 +142,17 @@ func (s *Store) Get(ctx context.Context, id string, masks []string) (map[string]
 	return values, nil
 }
 
-// PutNamed keeps a value under a name, until it is removed. It belongs to no run.
+// PutNamed stores a value that belongs to no run under a name, until it is removed.
 func (s *Store) PutNamed(ctx context.Context, name string, value []byte) error {
-	if err := s.keep(ctx, named+name, value); err != nil {
+	if err := s.putEncrypted(ctx, namedValuePrefix+name, value); err != nil {
 		return fmt.Errorf("keep the secrets of %s: %w", name, err)
 	}
 	return nil
 }
 
-// GetNamed gives the value of a name; nil if there is none.
+// GetNamed returns the value stored under a name, or nil.
 func (s *Store) GetNamed(ctx context.Context, name string) ([]byte, error) {
-	value, _, err := s.kept(ctx, named+name)
+	value, _, err := s.getDecrypted(ctx, namedValuePrefix+name)
 	if err != nil {
 		return nil, fmt.Errorf("the secrets of %s: %w", name, err)
 	}
@@ -164,7 +163,7 @@ func (s *Store) GetNamed(ctx context.Context, name string) ([]byte, error) {
 func (s *Store) RemoveNamed(ctx context.Context, name string) error {
 	stream, err := s.js.Stream(ctx, "KV_"+events.BucketSecrets)
 	if err == nil {
-		err = s.erase(ctx, stream, named+name, func(time.Time) (bool, error) { return true, nil })
+		err = s.eraseIf(ctx, stream, namedValuePrefix+name, func(time.Time) (bool, error) { return true, nil })
 	}
 	if err != nil {
 		return fmt.Errorf("remove the secrets of %s: %w", name, err)
@@ -172,8 +171,9 @@ func (s *Store) RemoveNamed(ctx context.Context, name string) error {
 	return nil
 }
 
-// erase writes over a value and removes it, if it may go by when it was stored.
-func (s *Store) erase(ctx context.Context, stream jetstream.Stream, key string, may func(stored time.Time) (bool, error)) error {
+// eraseIf overwrites and deletes a value if shouldErase returns true for the time
+// that it was stored.
+func (s *Store) eraseIf(ctx context.Context, stream jetstream.Stream, key string, shouldErase func(stored time.Time) (bool, error)) error {
 	e, err := s.kv.Get(ctx, key)
 	if errors.Is(err, jetstream.ErrKeyNotFound) {
 		return nil
@@ -181,32 +181,32 @@ func (s *Store) erase(ctx context.Context, stream jetstream.Stream, key string, 
 	if err != nil {
 		return err
 	}
-	if ok, err := may(e.Created()); err != nil || !ok {
+	if ok, err := shouldErase(e.Created()); err != nil || !ok {
 		return err
 	}
 	return stream.SecureDeleteMsg(ctx, e.Revision())
 }
 
 const (
-	sweepEvery = 20 * time.Second
-	// fresh is the age below which a value stays in any case: the record that
-	// needs it may be on its way.
-	fresh = time.Minute
+	sweepInterval = 20 * time.Second
+	// minSweepAge protects new values from deletion, because the record that needs them
+	// may not be stored yet.
+	minSweepAge = time.Minute
 )
 
-// Keep removes the values of runs that are over, until ctx ends. What is not
-// known of a run is an error, and its values stay. told gets every error.
-func (s *Store) Keep(ctx context.Context, over func(ctx context.Context, id string) (bool, error), told func(error)) {
-	repeat.Every(ctx, sweepEvery, func(ctx context.Context) error { return s.Sweep(ctx, fresh, over) }, told)
+// Keep periodically deletes the values of finished runs, until ctx is done. If
+// isFinished fails for a run, its values stay. All errors are passed to onError.
+func (s *Store) Keep(ctx context.Context, isFinished func(ctx context.Context, id string) (bool, error), onError func(error)) {
+	repeat.Every(ctx, sweepInterval, func(ctx context.Context) error { return s.Sweep(ctx, minSweepAge, isFinished) }, onError)
 }
 
-// Sweep does that once, for values that are old enough.
-func (s *Store) Sweep(ctx context.Context, fresh time.Duration, over func(ctx context.Context, id string) (bool, error)) error {
+// Sweep deletes the values of finished runs that are at least minAge old.
+func (s *Store) Sweep(ctx context.Context, minAge time.Duration, isFinished func(ctx context.Context, id string) (bool, error)) error {
 	stream, err := s.js.Stream(ctx, "KV_"+events.BucketSecrets)
 	if err != nil {
 		return fmt.Errorf("secret inputs: %w", err)
 	}
-	prefix := "$KV." + events.BucketSecrets + "." + values
+	prefix := "$KV." + events.BucketSecrets + "." + runValuePrefix
 	info, err := stream.Info(ctx, jetstream.WithSubjectFilter(prefix+">"))
 	if err != nil {
 		return fmt.Errorf("secret inputs: %w", err)
@@ -215,13 +215,13 @@ func (s *Store) Sweep(ctx context.Context, fresh time.Duration, over func(ctx co
 	for subject := range info.State.Subjects {
 		name := strings.TrimPrefix(subject, prefix)
 		id, _, _ := strings.Cut(name, ".")
-		may := func(stored time.Time) (bool, error) {
-			if time.Since(stored) < fresh {
+		shouldErase := func(stored time.Time) (bool, error) {
+			if time.Since(stored) < minAge {
 				return false, nil
 			}
-			return over(ctx, id)
+			return isFinished(ctx, id)
 		}
-		if err := s.erase(ctx, stream, values+name, may); err != nil {
+		if err := s.eraseIf(ctx, stream, runValuePrefix+name, shouldErase); err != nil {
 			errs = append(errs, fmt.Errorf("secret inputs of run %s: %w", id, err))
 		}
 	}

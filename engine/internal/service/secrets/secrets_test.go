@@ -28,7 +28,7 @@ func newBucket(t *testing.T) jetstream.JetStream {
 	return js
 }
 
-func open(t *testing.T, js jetstream.JetStream) *secrets.Store {
+func openStore(t *testing.T, js jetstream.JetStream) *secrets.Store {
 	t.Helper()
 	s, err := secrets.Open(t.Context(), js)
 	if err != nil {
@@ -37,9 +37,9 @@ func open(t *testing.T, js jetstream.JetStream) *secrets.Store {
 	return s
 }
 
-func TestValuesStayUntilTheirRunIsOver(t *testing.T) {
+func TestSweep_KeepsValuesUntilRunFinishes(t *testing.T) {
 	ctx, js := t.Context(), newBucket(t)
-	one, two := open(t, js), open(t, js)
+	one, two := openStore(t, js), openStore(t, js)
 	mask := one.Mask("run1", "token", "hunter22")
 	if mask != two.Mask("run1", "token", "hunter22") || mask == one.Mask("run2", "token", "hunter22") || mask == one.Mask("run1", "token", "hunter23") {
 		t.Error("a mask does not stand for the value of an input of a run")
@@ -74,7 +74,7 @@ func TestValuesStayUntilTheirRunIsOver(t *testing.T) {
 	if err := sweep(0, func(id string) (bool, error) { return id == "run1", nil }); err != nil || has("run1", mask) || !has("run2", other) {
 		t.Errorf("one run has ended: %v", err)
 	}
-	if _, err := secrets.Open(ctx, js); err != nil { // the key is no value
+	if _, err := secrets.Open(ctx, js); err != nil { // the sweep must not delete the master key
 		t.Error(err)
 	}
 }

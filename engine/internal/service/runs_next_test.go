@@ -10,9 +10,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// What comes next is the way to success: a condition of a transition counts as
-// held, and a workflow that goes in a circle has an end.
-func TestARunKnowsWhatComesNext(t *testing.T) {
+// The upcoming states follow the path to success: conditions are assumed to be true,
+// and cycles terminate.
+func TestAddUpcomingStates(t *testing.T) {
 	t.Parallel()
 	when := &workflows.Expr{Source: "tests.failed == 0"}
 	w := &workflows.Workflow{Spec: workflows.WorkflowSpec{States: map[string]*workflows.State{
@@ -29,7 +29,7 @@ func TestARunKnowsWhatComesNext(t *testing.T) {
 		"unknown": nil,
 	} {
 		v := events.RunView{Path: []events.Step{{State: at}}}
-		laidOut(w, &run.State{At: at}, &v)
+		addUpcomingStates(w, &run.State{At: at}, &v)
 		if diff := cmp.Diff(want, v.Ahead); diff != "" {
 			t.Errorf("after %s: %s", at, diff)
 		}

@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// A host that was not reached yet has the folder as it was before.
-func TestAnOldCopyOfAFolderDoesNotComeBackWithAnotherEngine(t *testing.T) {
+// A host that has not been updated yet still has the old directory.
+func TestSources_StaleDirectoryCopyIsNotApplied(t *testing.T) {
 	t.Parallel()
-	external, dir := natsApart(t), t.TempDir()
+	external, dir := startExternalNATS(t), t.TempDir()
 	save := func(expires string, at time.Time) {
 		t.Helper()
 		file := filepath.Join(dir, "asking.yaml")
-		if err := os.WriteFile(file, []byte(strings.Replace(asking, "expires: 1h", "expires: "+expires, 1)), 0o600); err != nil {
+		if err := os.WriteFile(file, []byte(strings.Replace(approvalWorkflowYAML, "expires: 1h", "expires: "+expires, 1)), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		for _, name := range []string{file, dir} {
@@ -25,38 +25,38 @@ func TestAnOldCopyOfAFolderDoesNotComeBackWithAnotherEngine(t *testing.T) {
 		}
 	}
 	watch := func(e *Engine) { e.o.Workflows = []string{dir} }
-	inForce := func(m *member) string {
+	inForce := func(m *testEngine) string {
 		if w := m.defs.Current().Workflows["asking"]; w != nil {
 			return w.Spec.States["ask"].Approval.Expires.String()
 		}
 		return "nothing"
 	}
 	save("2h", time.Now())
-	a := join(t, external, "a", watch)
-	soon(t, "the folder is in force", func() bool { return inForce(a) == "2h" })
+	a := startEngineAndWait(t, external, "a", watch)
+	eventually(t, "the folder is in force", func() bool { return inForce(a) == "2h" })
 	a.stop()
-	if err := <-a.ended; err != nil {
+	if err := <-a.runErr; err != nil {
 		t.Fatal(err)
 	}
 	save("1h", time.Now().Add(-24*time.Hour))
-	b := join(t, external, "b", watch) // it is ready when it has looked at the folder
+	b := startEngineAndWait(t, external, "b", watch) // it is ready only after it has read the directory
 	if got := inForce(b); got != "2h" {
 		t.Errorf("the old copy is in force: %s", got)
 	}
 	save("3h", time.Now())
-	soon(t, "a change there counts", func() bool { return inForce(b) == "3h" })
+	eventually(t, "a change there counts", func() bool { return inForce(b) == "3h" })
 }
 
-// A folder that only one engine has is watched by that one, and whoever asks it
-// hears that it cannot be read.
-func TestEachFolderIsWatchedByAnEngineThatHasIt(t *testing.T) {
+// A directory that only one engine has is watched by that engine, which also reports
+// when it is unreadable.
+func TestSources_EachEngineWatchesItsOwnDirectory(t *testing.T) {
 	t.Parallel()
-	external := natsApart(t)
-	var members []*member
+	external := startExternalNATS(t)
+	var members []*testEngine
 	var dirs []string
 	save := func(i int, expires string) {
 		t.Helper()
-		text := strings.NewReplacer("name: asking", "name: "+members[i].o.Instance, "expires: 1h", "expires: "+expires).Replace(asking)
+		text := strings.NewReplacer("name: asking", "name: "+members[i].o.Instance, "expires: 1h", "expires: "+expires).Replace(approvalWorkflowYAML)
 		if err := os.WriteFile(filepath.Join(dirs[i], "asking.yaml"), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -67,25 +67,25 @@ func TestEachFolderIsWatchedByAnEngineThatHasIt(t *testing.T) {
 			t.Fatal(err)
 		}
 		dirs = append(dirs, dir)
-		members = append(members, join(t, external, name, func(e *Engine) { e.o.Workflows = []string{dir} }))
+		members = append(members, startEngineAndWait(t, external, name, func(e *Engine) { e.o.Workflows = []string{dir} }))
 	}
-	until(t, members...)
+	awaitPartitionsShared(t, members...)
 	for _, expires := range []string{"2h", "3h"} {
 		for i, m := range members {
 			save(i, expires)
-			soon(t, "what is saved for "+m.o.Instance+" counts", func() bool {
+			eventually(t, "what is saved for "+m.o.Instance+" counts", func() bool {
 				w := members[0].defs.Current().Workflows[m.o.Instance]
 				return w != nil && w.Spec.States["ask"].Approval.Expires.String() == expires
 			})
 		}
 	}
 	for i, m := range members {
-		if why := m.degraded()["definitions"]; why != "" {
+		if why := m.degradations()["definitions"]; why != "" {
 			t.Errorf("%s: %s", m.o.Instance, why)
 		}
 		if err := os.Rename(dirs[i], dirs[i]+" gone"); err != nil {
 			t.Fatal(err)
 		}
-		soon(t, m.o.Instance+" says that its folder is gone", func() bool { return strings.Contains(m.degraded()["definitions"], dirs[i]) })
+		eventually(t, m.o.Instance+" says that its folder is gone", func() bool { return strings.Contains(m.degradations()["definitions"], dirs[i]) })
 	}
 }

@@ -9,8 +9,9 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// two teams, of which each may start runs of its own workflow, and a writer of rules.
-const teams = `apiVersion: penstock/v1
+// twoTeamsYAML defines two teams that may each start their own workflow, and an
+// auditor.
+const twoTeamsYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: shop}
 spec: {initial: done, states: {done: {final: succeeded}}}
@@ -38,33 +39,33 @@ spec:
     - {roles: [auditor], allow: [run.read]}
 `
 
-// team is a server of two teams, with a run of each.
-type team struct {
-	*stand
-	as        map[string]func(verb string, req any) events.Answer
+// teamsFixture is a test engine with two teams and a run for each.
+type teamsFixture struct {
+	*testEngine
+	asUser    map[string]func(verb string, req any) events.Answer
 	shop, pay events.RunView
 }
 
-func newTeams(t *testing.T) *team {
-	s := &team{stand: standIn(t, t.TempDir()), as: map[string]func(string, any) events.Answer{}}
-	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "teams.yaml", Content: teams}}}, nil)
+func newTeamsFixture(t *testing.T) *teamsFixture {
+	s := &teamsFixture{testEngine: startTestEngine(t, t.TempDir()), asUser: map[string]func(string, any) events.Answer{}}
+	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "teams.yaml", Content: twoTeamsYAML}}}, nil)
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "1", Workflow: "shop"}, &s.shop)
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "1", Workflow: "pay"}, &s.pay)
 	for _, name := range []string{"ana", "ben", "aino", "prometheus"} {
-		nc := s.connect(s.add(bus.KindUser, name, ""))
-		s.as[name] = func(verb string, req any) events.Answer { return s.ask(nc, events.UserSubject(name, verb), req) }
+		nc := s.connect(s.addPrincipal(bus.KindUser, name, ""))
+		s.asUser[name] = func(verb string, req any) events.Answer { return s.request(nc, events.UserSubject(name, verb), req) }
 	}
 	return s
 }
 
-func TestEventsAreReadAsTheirRunsAre(t *testing.T) {
+func TestReadEvents_FilteredByRunAccess(t *testing.T) {
 	t.Parallel()
-	s := newTeams(t)
+	s := newTeamsFixture(t)
 	s.asAdmin(events.VerbEvents, events.ReadEvents{Run: s.pay.ID, Wait: 20_000}, nil) // until the start of the last run is published
 	read := func(who string) (about []string) {
 		var after uint64
 		for {
-			a := s.as[who](events.VerbEvents, events.ReadEvents{After: after, Types: []string{"run.started", "definition.applied"}, Wait: 100})
+			a := s.asUser[who](events.VerbEvents, events.ReadEvents{After: after, Types: []string{"run.started", "definition.applied"}, Wait: 100})
 			var page events.EventPage
 			if a.Status != events.StatusApplied || json.Unmarshal(a.Result, &page) != nil {
 				t.Fatalf("%s: %+v", who, a)
@@ -87,7 +88,7 @@ func TestEventsAreReadAsTheirRunsAre(t *testing.T) {
 			t.Errorf("%s reads %q, want %q", who, got, want)
 		}
 	}
-	if a := s.as["ana"](events.VerbEvents, events.ReadEvents{Run: s.pay.ID}); a.Code != events.CodeDenied || !strings.Contains(a.Reason, "teams.yaml:25") {
+	if a := s.asUser["ana"](events.VerbEvents, events.ReadEvents{Run: s.pay.ID}); a.Code != events.CodeDenied || !strings.Contains(a.Reason, "teams.yaml:25") {
 		t.Errorf("the events of a run of others: %+v", a)
 	}
 	s.asAdmin(events.VerbOwner, events.NameOwner{None: true}, nil)
@@ -96,43 +97,43 @@ func TestEventsAreReadAsTheirRunsAre(t *testing.T) {
 	}
 }
 
-func TestWhoHasNoPermissionReadsNothing(t *testing.T) {
+func TestRead_DeniedWithoutAnyPermission(t *testing.T) {
 	t.Parallel()
-	s := newTeams(t)
+	s := newTeamsFixture(t)
 	for verb, req := range map[string]any{events.VerbList: nil, events.VerbGet: events.GetRun{Run: s.shop.ID}, events.VerbEvents: nil, events.VerbDefinitions: nil, events.VerbWorkflows: nil, events.VerbDrawing: events.Draw{Run: s.shop.ID}, events.VerbChanges: events.AskChanges{Run: s.shop.ID}, events.VerbTexts: nil,
 		events.VerbEnvironments: nil, events.VerbServer: nil, events.VerbAccess: nil, events.VerbAuditReport: nil} {
-		if a := s.as["prometheus"](verb, req); a.Code != events.CodeDenied || !strings.Contains(a.Reason, "/metrics") {
+		if a := s.asUser["prometheus"](verb, req); a.Code != events.CodeDenied || !strings.Contains(a.Reason, "/metrics") {
 			t.Errorf("%s: %+v", verb, a)
 		}
-		if a := s.as["ana"](verb, req); a.Status != events.StatusApplied && verb != events.VerbAccess {
+		if a := s.asUser["ana"](verb, req); a.Status != events.StatusApplied && verb != events.VerbAccess {
 			t.Errorf("ana, %s: %+v", verb, a)
 		}
 	}
 }
 
-func TestTheConfigurationOfAnEnvironmentIsForThoseWhoReadRunsThere(t *testing.T) {
+func TestEnvironmentConfig_RequiresRunAccess(t *testing.T) {
 	t.Parallel()
-	s := newTeams(t)
+	s := newTeamsFixture(t)
 	show := events.ShowDefinition{Kind: "Environment", Name: "vault"}
 	for who, sees := range map[string]bool{"ana": false, "ben": true, "aino": true} {
 		for verb, req := range map[string]any{events.VerbShowDefinition: show, events.VerbTexts: nil} {
-			a := s.as[who](verb, req)
+			a := s.asUser[who](verb, req)
 			if text := string(a.Result); a.Status != events.StatusApplied || strings.Contains(text, "numbered") != sees || !strings.Contains(text, "always") {
 				t.Errorf("%s, %s: %+v %s", who, verb, a, text)
 			}
 		}
 	}
 	eval := events.EvalRun{Run: s.shop.ID, Expression: "env.config", Environment: "vault"}
-	if a := s.as["ana"](events.VerbEval, eval); a.Code != events.CodeDenied || !strings.Contains(a.Reason, "may not read the configuration of vault") {
+	if a := s.asUser["ana"](events.VerbEval, eval); a.Code != events.CodeDenied || !strings.Contains(a.Reason, "may not read the configuration of vault") {
 		t.Errorf("ana: %+v", a)
 	}
-	if a := s.as["aino"](events.VerbEval, eval); !strings.Contains(string(a.Result), "numbered") {
+	if a := s.asUser["aino"](events.VerbEval, eval); !strings.Contains(string(a.Result), "numbered") {
 		t.Errorf("aino: %+v", a)
 	}
 	var list events.Definitions
 	s.asAdmin(events.VerbDefinitions, nil, &list)
 	for _, d := range list.Definitions {
-		if a := s.as["ana"](events.VerbTexts, events.ReadDefinitions{Digest: d.Digest}); (a.Status == events.StatusApplied) != (d.Name == "shop" || d.Kind == "Environment") {
+		if a := s.asUser["ana"](events.VerbTexts, events.ReadDefinitions{Digest: d.Digest}); (a.Status == events.StatusApplied) != (d.Name == "shop" || d.Kind == "Environment") {
 			t.Errorf("%s %s by its digest: %+v", d.Kind, d.Name, a)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func stream(t *testing.T, n int) (jetstream.JetStream, page) {
+func newFilledStream(t *testing.T, n int) (jetstream.JetStream, streamScan) {
 	t.Helper()
 	b, err := broker.Start(t.Context(), broker.Options{Dir: t.TempDir(), Listen: broker.ListenNot, Sync: broker.SyncLazy})
 	if err != nil {
@@ -45,10 +45,10 @@ func stream(t *testing.T, n int) (jetstream.JetStream, page) {
 	case <-time.After(time.Minute):
 		t.Fatal("not all was stored")
 	}
-	return js, page{js: js, stream: events.StreamOut, filter: "penstock.out.>", limit: 100}
+	return js, streamScan{js: js, stream: events.StreamOut, filter: "penstock.out.>", limit: 100}
 }
 
-func consumers(t *testing.T, js jetstream.JetStream) int {
+func consumerCount(t *testing.T, js jetstream.JetStream) int {
 	t.Helper()
 	s, err := js.Stream(t.Context(), events.StreamOut)
 	if err != nil {
@@ -61,13 +61,13 @@ func consumers(t *testing.T, js jetstream.JetStream) int {
 	return info.State.Consumers
 }
 
-func TestALookThatFindsNothingEndsAndARepeatGoesOn(t *testing.T) {
+func TestStreamScan_StopsAtLimitAndResumes(t *testing.T) {
 	t.Parallel()
-	const n = scanMessages + 500
-	js, p := stream(t, n)
+	const n = maxScanMessages + 500
+	js, p := newFilledStream(t, n)
 	var looks []uint64
 	for p.after < n {
-		next, end, err := p.read(t.Context(), func(jetstream.Msg, uint64) (bool, error) { return false, nil })
+		next, end, err := p.run(t.Context(), func(jetstream.Msg, uint64) (bool, error) { return false, nil })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,16 +82,16 @@ func TestALookThatFindsNothingEndsAndARepeatGoesOn(t *testing.T) {
 	if len(looks) < 2 {
 		t.Errorf("one look read all %d messages", n)
 	}
-	if left := consumers(t, js); left != 0 {
+	if left := consumerCount(t, js); left != 0 {
 		t.Errorf("%d consumers are left", left)
 	}
 }
 
-func TestAPageHasEveryMessageOnceWithItsCursor(t *testing.T) {
-	_, p := stream(t, 950)
+func TestStreamScan_PagesHaveEachMessageOnce(t *testing.T) {
+	_, p := newFilledStream(t, 950)
 	var got []uint64
 	for {
-		next, _, err := p.read(t.Context(), func(m jetstream.Msg, seq uint64) (bool, error) {
+		next, _, err := p.run(t.Context(), func(m jetstream.Msg, seq uint64) (bool, error) {
 			if string(m.Data()) != fmt.Sprint(seq) {
 				t.Errorf("message %s has the cursor %d", m.Data(), seq)
 			}
@@ -114,17 +114,17 @@ func TestAPageHasEveryMessageOnceWithItsCursor(t *testing.T) {
 	}
 }
 
-func TestAReaderGetsWhatComesWhileItWaits(t *testing.T) {
-	js, p := stream(t, 3)
+func TestStreamScan_WaitsForNewMessage(t *testing.T) {
+	js, p := newFilledStream(t, 3)
 	p.after, p.wait = 3, 20*time.Second
 	got := make(chan string, 1)
 	go func() {
-		_, _, err := p.read(t.Context(), func(m jetstream.Msg, _ uint64) (bool, error) { got <- string(m.Data()); return true, nil })
+		_, _, err := p.run(t.Context(), func(m jetstream.Msg, _ uint64) (bool, error) { got <- string(m.Data()); return true, nil })
 		if err != nil {
 			got <- err.Error()
 		}
 	}()
-	for consumers(t, js) == 0 {
+	for consumerCount(t, js) == 0 {
 		select {
 		case <-t.Context().Done():
 			return
@@ -139,7 +139,7 @@ func TestAReaderGetsWhatComesWhileItWaits(t *testing.T) {
 	}
 }
 
-func TestALongRecordComesInPages(t *testing.T) {
+func TestRecordsPage_SplitsBySize(t *testing.T) {
 	var list []journal.Entry
 	for i := range 10 {
 		list = append(list, journal.Entry{Seq: uint64(10 * (i + 1)), Data: []byte(strings.Repeat("x", 100*(i+1)))})
@@ -164,26 +164,26 @@ func TestALongRecordComesInPages(t *testing.T) {
 	}
 }
 
-func TestAnAnswerThatIsTooLargeIsAnAnswerAllTheSame(t *testing.T) {
-	p := encode(events.Answer{Status: events.StatusApplied, Result: []byte(`"` + strings.Repeat("x", 2000) + `"`)}, 1000)
+func TestEncodeAnswer_ReplacesOversizedResponse(t *testing.T) {
+	p := encodeAnswer(events.Answer{Status: events.StatusApplied, Result: []byte(`"` + strings.Repeat("x", 2000) + `"`)}, 1000)
 	if !strings.Contains(string(p), `"code":"invalid"`) || !strings.Contains(string(p), "ask for less") || len(p) > 1000 {
 		t.Errorf("%s", p)
 	}
 }
 
-func TestARequestNeverWaitsForAPlace(t *testing.T) {
-	s := newSlots()
+func TestRequestSlots_ClassesAreIndependent(t *testing.T) {
+	s := newRequestSlots()
 	reads := events.UserSubject("ana", events.VerbEvents)
 	n := 0
-	for s.take(reads) != nil {
+	for s.tryAcquire(reads) != nil {
 		n++
 	}
-	if n != readersAtOnce {
+	if n != maxLongPollRequests {
 		t.Errorf("%d readers", n)
 	}
 	heartbeat, starts := events.WorkerSubject("default", "default", "w", events.VerbAttemptHeartbeat), events.UserSubject("ana", events.VerbStart)
 	for _, subject := range []string{heartbeat, starts} {
-		if release := s.take(subject); release == nil {
+		if release := s.tryAcquire(subject); release == nil {
 			t.Errorf("readers keep %s from being answered", subject)
 		} else {
 			release()
@@ -191,27 +191,27 @@ func TestARequestNeverWaitsForAPlace(t *testing.T) {
 	}
 }
 
-func TestAResultThatIsTooLargeIsAFailureThatSaysSo(t *testing.T) {
-	big := map[string]any{"log": strings.Repeat("é", maxOutputs)}
+func TestLimitResultSize(t *testing.T) {
+	big := map[string]any{"log": strings.Repeat("é", maxOutputsBytes)}
 	for name, c := range map[string]struct {
 		give    events.Result
 		outcome string
 		code    string
 	}{
 		"outputs":          {events.Result{Outcome: events.Succeeded, Outputs: big}, events.Failed, "result_too_large"},
-		"facts":            {events.Result{Outcome: events.Succeeded, Facts: map[string]any{"a": strings.Repeat("x", maxResult)}}, events.Failed, "result_too_large"},
+		"facts":            {events.Result{Outcome: events.Succeeded, Facts: map[string]any{"a": strings.Repeat("x", maxResultBytes)}}, events.Failed, "result_too_large"},
 		"nobody knows":     {events.Result{Outcome: events.Inconclusive, Outputs: big}, events.Inconclusive, "result_too_large"},
-		"an error message": {events.Result{Outcome: events.TimedOut, Error: &events.TaskError{Code: "x", Message: strings.Repeat("é", maxResult)}}, events.TimedOut, "x"},
+		"an error message": {events.Result{Outcome: events.TimedOut, Error: &events.TaskError{Code: "x", Message: strings.Repeat("é", maxResultBytes)}}, events.TimedOut, "x"},
 	} {
-		got, err := bounded(c.give)
+		got, err := limitResultSize(c.give)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got.Outcome != c.outcome || got.Error.Code != c.code || got.Outputs != nil || got.Facts != nil || len(got.Error.Message) > maxMessage {
+		if got.Outcome != c.outcome || got.Error.Code != c.code || got.Outputs != nil || got.Facts != nil || len(got.Error.Message) > maxErrorMessageBytes {
 			t.Errorf("%s: %s %+v", name, got.Outcome, got.Error.Code)
 		}
 	}
-	if got, err := bounded(events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"a": 1}}); err != nil || got.Outputs["a"] != 1 {
+	if got, err := limitResultSize(events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"a": 1}}); err != nil || got.Outputs["a"] != 1 {
 		t.Errorf("%+v, %v", got, err)
 	}
 }

@@ -10,45 +10,45 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// tally counts what this engine has decided since it began.
-type tally struct {
-	mu        sync.Mutex
-	ended     map[string]int // runs by outcome
-	undeliver int            // notifications that reached nobody
+// eventCounters counts outcomes on this engine since startup.
+type eventCounters struct {
+	mu                  sync.Mutex
+	runsByOutcome       map[string]int
+	failedNotifications int
 }
 
-func newTally() *tally {
-	t := &tally{ended: map[string]int{}}
-	for _, outcome := range []string{events.Succeeded, events.Failed, events.Cancelled} { // a rate needs a beginning
-		t.ended[outcome] = 0
+func newEventCounters() *eventCounters {
+	t := &eventCounters{runsByOutcome: map[string]int{}}
+	for _, outcome := range []string{events.Succeeded, events.Failed, events.Cancelled} { // start at zero, so that rate() sees the first increment
+		t.runsByOutcome[outcome] = 0
 	}
 	return t
 }
 
-func (t *tally) read() (ended map[string]int, undelivered int) {
+func (t *eventCounters) snapshot() (ended map[string]int, undelivered int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return maps.Clone(t.ended), t.undeliver
+	return maps.Clone(t.runsByOutcome), t.failedNotifications
 }
 
-// happened is told of every event of this engine's records, once each. It counts
-// them, and writes into the log what somebody may have to look at.
-func (e *Engine) happened(rec *record.Record, ev record.Emitted) {
+// countAndLogEvent is called once for every event in this engine's records. It
+// updates the counters and logs events that may need attention.
+func (e *Engine) countAndLogEvent(rec *record.Record, ev record.Emitted) {
 	h := ev.Data
-	log := func() *slog.Logger { return e.traced(e.o.Log, rec).With("run", rec.ID) }
+	log := func() *slog.Logger { return e.withTraceID(e.o.Log, rec).With("run", rec.ID) }
 	problem := ""
 	if h.Error != nil {
 		problem = h.Error.Code + ": " + h.Error.Message
 	}
 	switch ev.Type {
 	case events.RunFinished:
-		e.tally.mu.Lock()
-		e.tally.ended[h.Outcome]++
-		e.tally.mu.Unlock()
+		e.counters.mu.Lock()
+		e.counters.runsByOutcome[h.Outcome]++
+		e.counters.mu.Unlock()
 	case events.NotificationFailed:
-		e.tally.mu.Lock()
-		e.tally.undeliver++
-		e.tally.mu.Unlock()
+		e.counters.mu.Lock()
+		e.counters.failedNotifications++
+		e.counters.mu.Unlock()
 		log().Warn("a notification was not delivered", "channel", h.Channel, "error", problem)
 	case events.TaskFinished, events.TaskRetrying:
 		lost := h.Error != nil && h.Error.Code == events.CodeWorkerLost
@@ -62,9 +62,9 @@ func (e *Engine) happened(rec *record.Record, ev record.Emitted) {
 	}
 }
 
-// needed are the kinds of tasks that the workflows in force have, with how many
-// live workers serve each.
-func needed(cat *workflows.Catalog, workers []events.WorkerInfo) map[string]int {
+// workerCountsByKind returns the number of live workers for each task kind that the
+// active workflows use.
+func workerCountsByKind(cat *workflows.Catalog, workers []events.WorkerInfo) map[string]int {
 	kinds := map[string]int{}
 	need := func(b *workflows.Body) {
 		if a := b.Doing(); a.Task != "" {

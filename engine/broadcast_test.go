@@ -13,19 +13,19 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// TestTheClocksOfAllEnginesAreAcceptedWhicheverIsAsked has the clock of one
-// engine step, and tells another one that it is right.
-func TestTheClocksOfAllEnginesAreAcceptedWhicheverIsAsked(t *testing.T) {
+// TestAcceptClock_ReachesAllEngines makes one engine's clock jump, and accepts it
+// through another engine.
+func TestAcceptClock_ReachesAllEngines(t *testing.T) {
 	t.Parallel()
-	external := natsApart(t)
+	external := startExternalNATS(t)
 	begun := time.Now()
 	var step atomic.Int64
-	a := join(t, external, "a")
-	b := join(t, external, "b", func(e *Engine) {
-		e.mono = func() time.Duration { return time.Since(begun) }
-		e.wall = func() time.Time { return time.Now().Add(time.Duration(step.Load())) }
+	a := startEngineAndWait(t, external, "a")
+	b := startEngineAndWait(t, external, "b", func(e *Engine) {
+		e.monotonicClock = func() time.Duration { return time.Since(begun) }
+		e.wallClock = func() time.Time { return time.Now().Add(time.Duration(step.Load())) }
 	})
-	until(t, a, b)
+	awaitPartitionsShared(t, a, b)
 	step.Store(int64(2 * time.Hour))
 	if why := b.owner.ClockHeld(); !strings.Contains(why, "penstock admin clock accept") {
 		t.Fatalf("of a clock that has stepped it says %q", why)
@@ -35,7 +35,7 @@ func TestTheClocksOfAllEnginesAreAcceptedWhicheverIsAsked(t *testing.T) {
 		t.Errorf("somebody who is no administrator is answered %+v", refused)
 	}
 	var done events.ClockAccepted
-	a.asks(t, events.VerbClockAccept, events.AcceptClock{Reason: "NTP has set it"}, &done)
+	a.mustRequest(t, events.VerbClockAccept, events.AcceptClock{Reason: "NTP has set it"}, &done)
 	if len(done.Engines) != 2 || done.Engines[0].Held != "" || done.Engines[1].Instance != "b" || !strings.Contains(done.Engines[1].Held, "2h0m") {
 		t.Errorf("told %+v", done.Engines)
 	}
@@ -44,7 +44,7 @@ func TestTheClocksOfAllEnginesAreAcceptedWhicheverIsAsked(t *testing.T) {
 	}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		var page events.AuditPage
-		b.asks(t, events.VerbAuditLog, events.ReadAudit{}, &page)
+		b.mustRequest(t, events.VerbAuditLog, events.ReadAudit{}, &page)
 		if slices.ContainsFunc(page.Entries, func(e events.AuditEntry) bool {
 			return e.Verb == events.VerbClockAccept && e.By == "admin" && strings.Contains(e.What, "NTP has set it")
 		}) {
@@ -56,28 +56,28 @@ func TestTheClocksOfAllEnginesAreAcceptedWhicheverIsAsked(t *testing.T) {
 	}
 }
 
-// TestAStoppedPartitionGoesOnWhicheverEngineIsAsked stops a partition of each
-// of two engines, and asks a third one.
-func TestAStoppedPartitionGoesOnWhicheverEngineIsAsked(t *testing.T) {
+// TestNewEpoch_ResumesPartitionOnAnotherEngine stops a partition on each of two
+// engines, and resumes them through a third.
+func TestNewEpoch_ResumesPartitionOnAnotherEngine(t *testing.T) {
 	t.Parallel()
-	external := natsApart(t)
-	a, b, c := join(t, external, "a"), join(t, external, "b"), join(t, external, "c")
-	until(t, a, b, c)
-	of := map[int]*member{}
-	for _, m := range []*member{a, b} {
-		vp := m.keeper.Held().Partitions.List()[0]
+	external := startExternalNATS(t)
+	a, b, c := startEngineAndWait(t, external, "a"), startEngineAndWait(t, external, "b"), startEngineAndWait(t, external, "c")
+	awaitPartitionsShared(t, a, b, c)
+	of := map[int]*testEngine{}
+	for _, m := range []*testEngine{a, b} {
+		vp := m.membership.Held().Partitions.List()[0]
 		m.owner.Stop(vp, errors.New("its record is not what it was"))
 		of[vp] = m
 	}
 	var list events.Epochs
-	c.asks(t, events.VerbNewEpoch, events.NewEpoch{}, &list)
+	c.mustRequest(t, events.VerbNewEpoch, events.NewEpoch{}, &list)
 	if len(list.Epochs) != 2 || of[list.Epochs[0].Partition] == nil || of[list.Epochs[1].Partition] == nil ||
 		!strings.Contains(list.Epochs[0].Stopped, "its record is not what it was") {
 		t.Errorf("stopped are %+v, want those of %v", list.Epochs, of)
 	}
 	for vp, m := range of {
 		var done events.Epochs
-		c.asks(t, events.VerbNewEpoch, events.NewEpoch{Partition: &vp, Reason: "it was looked at", Confirm: true}, &done)
+		c.mustRequest(t, events.VerbNewEpoch, events.NewEpoch{Partition: &vp, Reason: "it was looked at", Confirm: true}, &done)
 		if len(done.Epochs) != 1 || !done.Epochs[0].Resumed || len(m.owner.Stopped()) != 0 || !m.owner.Owns(vp) {
 			t.Errorf("partition %d of %s: %+v; stopped there: %v", vp, m.o.Instance, done.Epochs, m.owner.Stopped())
 		}
@@ -91,7 +91,7 @@ func TestAStoppedPartitionGoesOnWhicheverEngineIsAsked(t *testing.T) {
 		}
 	}
 	var page events.AuditPage
-	a.asks(t, events.VerbAuditLog, events.ReadAudit{}, &page)
+	a.mustRequest(t, events.VerbAuditLog, events.ReadAudit{}, &page)
 	noted := 0
 	for _, e := range page.Entries {
 		if e.Kind == "epoch" && e.By == "admin" && e.Reason == "it was looked at" {
@@ -103,18 +103,18 @@ func TestAStoppedPartitionGoesOnWhicheverEngineIsAsked(t *testing.T) {
 	}
 }
 
-// An engine that comes with a wrong clock ends nothing early, and it is the one
-// that is named: its records are not ahead of those of the others.
-func TestAnEngineWithAWrongClockIsNamedAndHoldsTimers(t *testing.T) {
+// An engine that starts with a wrong clock fires no timer early and reports the
+// problem itself. Its records are not ahead of those of other engines.
+func TestClockSkew_SuspendsTimersOnSkewedEngine(t *testing.T) {
 	t.Parallel()
-	external := natsApart(t)
+	external := startExternalNATS(t)
 	begun := time.Now()
-	a := join(t, external, "a")
-	b := join(t, external, "b", func(e *Engine) {
-		e.mono = func() time.Duration { return time.Since(begun) }
-		e.wall = func() time.Time { return time.Now().Add(72 * time.Hour) }
+	a := startEngineAndWait(t, external, "a")
+	b := startEngineAndWait(t, external, "b", func(e *Engine) {
+		e.monotonicClock = func() time.Duration { return time.Since(begun) }
+		e.wallClock = func() time.Time { return time.Now().Add(72 * time.Hour) }
 	})
-	until(t, a, b)
+	awaitPartitionsShared(t, a, b)
 	if why := b.owner.ClockHeld(); !strings.Contains(why, "72h0m0s ahead of that of the NATS server") {
 		t.Errorf("the wrong clock: %q", why)
 	}

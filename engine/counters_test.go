@@ -14,10 +14,10 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Whoever is on call reads the log, and searches it for the run.
-func TestWhatSomebodyHasToLookAtIsInTheLogWithItsRun(t *testing.T) {
+// On-call engineers search the log by run ID.
+func TestCountAndLogEvent_LogsFailuresWithRunID(t *testing.T) {
 	var log bytes.Buffer
-	e := &Engine{tally: newTally(), o: Options{Log: slog.New(slog.NewTextHandler(&log, nil))}}
+	e := &Engine{counters: newEventCounters(), o: Options{Log: slog.New(slog.NewTextHandler(&log, nil))}}
 	lost := &events.TaskError{Code: events.CodeWorkerLost, Message: "w1 was not heard of"}
 	for _, c := range []struct {
 		typ  string
@@ -32,7 +32,7 @@ func TestWhatSomebodyHasToLookAtIsInTheLogWithItsRun(t *testing.T) {
 		{events.RunFinished, events.Happening{Outcome: events.Failed}, ""},
 	} {
 		log.Reset()
-		e.happened(&record.Record{ID: "k3f9"}, record.Emitted{Type: c.typ, Data: c.data})
+		e.countAndLogEvent(&record.Record{ID: "k3f9"}, record.Emitted{Type: c.typ, Data: c.data})
 		if got := log.String(); c.want == "" && got != "" || !strings.Contains(got, c.want) || c.want != "" && !strings.Contains(got, "run=k3f9") {
 			t.Errorf("%s %+v: %q", c.typ, c.data, got)
 		}
@@ -40,18 +40,18 @@ func TestWhatSomebodyHasToLookAtIsInTheLogWithItsRun(t *testing.T) {
 	log.Reset()
 	e.tracer = &tracing.Tracer{}
 	lostIt := &record.Record{Aggregate: record.Run, ID: "k3f9"}
-	e.happened(lostIt, record.Emitted{Type: events.TaskRetrying, Data: events.Happening{Error: lost}})
+	e.countAndLogEvent(lostIt, record.Emitted{Type: events.TaskRetrying, Data: events.Happening{Error: lost}})
 	if !strings.Contains(log.String(), "trace_id="+tracing.Of(lostIt)) {
 		t.Errorf("with traces: %q", log.String())
 	}
-	if ended, undelivered := e.tally.read(); ended[events.Failed] != 1 || ended[events.Succeeded] != 0 || undelivered != 1 {
+	if ended, undelivered := e.counters.snapshot(); ended[events.Failed] != 1 || ended[events.Succeeded] != 0 || undelivered != 1 {
 		t.Errorf("counted are %v and %d", ended, undelivered)
 	}
 }
 
-func TestAnEnvironmentThatStaysLockedIsSaid(t *testing.T) {
-	m := alone(t)
-	m.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: `apiVersion: penstock/v1
+func TestHealth_ReportsStuckEnvironment(t *testing.T) {
+	m := startStandalone(t)
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: `apiVersion: penstock/v1
 kind: TaskKind
 metadata: {name: migrate}
 spec: {runs: once}
@@ -71,9 +71,9 @@ spec:
     bad: {final: failed}
 `}}}, nil)
 	var r events.RunView
-	m.asks(t, events.VerbStart, events.StartRun{ID: "s", Workflow: "move"}, &r)
-	soon(t, "the task waits", func() bool {
-		m.asks(t, events.VerbGet, events.GetRun{Run: r.ID}, &r)
+	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "s", Workflow: "move"}, &r)
+	eventually(t, "the task waits", func() bool {
+		m.mustRequest(t, events.VerbGet, events.GetRun{Run: r.ID}, &r)
 		return len(r.Tasks) > 0 && r.Tasks[0].ID != ""
 	})
 	w := service.Principal{Kind: "worker", Name: "w", Pool: events.DefaultPool}
@@ -81,39 +81,39 @@ spec:
 	if a := m.svc.Handle(t.Context(), w, events.VerbAttemptStart, []byte(at+"}")); a.Status != events.StatusApplied {
 		t.Fatalf("%+v", a)
 	}
-	if why := m.degraded()["environments"]; why != "" {
+	if why := m.degradations()["environments"]; why != "" {
 		t.Errorf("while the run works: %s", why)
 	}
 	if a := m.svc.Handle(t.Context(), w, events.VerbAttemptFinish, []byte(at+`,"result":{"outcome":"inconclusive"}}`)); a.Status != events.StatusApplied {
 		t.Fatalf("%+v", a)
 	}
-	soon(t, "it is said which environment is locked, and by which run", func() bool {
-		why := m.degraded()["environments"]
+	eventually(t, "it is said which environment is locked, and by which run", func() bool {
+		why := m.degradations()["environments"]
 		return strings.Contains(why, "shop") && strings.Contains(why, "penstock why "+r.ID)
 	})
-	soon(t, "the run is counted", func() bool { return m.stats().Ended[events.Failed] == 1 })
-	s := m.stats()
+	eventually(t, "the run is counted", func() bool { return m.collectStats().Ended[events.Failed] == 1 })
+	s := m.collectStats()
 	if n, known := s.Needed["migrate"]; s.Stuck != 1 || !known || n != 0 {
 		t.Errorf("metrics have %d environments, workers %v", s.Stuck, s.Needed)
 	}
-	m.asks(t, events.VerbEnvFree, events.FreeEnvironment{ID: "f", Environment: "shop", Reason: "looked at"}, nil)
-	soon(t, "it is free", func() bool { return len(m.stuck()) == 0 })
+	m.mustRequest(t, events.VerbEnvFree, events.FreeEnvironment{ID: "f", Environment: "shop", Reason: "looked at"}, nil)
+	eventually(t, "it is free", func() bool { return len(m.stuckEnvironments()) == 0 })
 }
 
-func TestWhySaysThatTimersAreHeld(t *testing.T) {
+func TestWhy_ReportsSuspendedTimers(t *testing.T) {
 	t.Parallel()
 	begun := time.Now()
 	var ahead atomic.Int64
-	m := alone(t, func(e *Engine) {
-		e.mono = func() time.Duration { return time.Since(begun) }
-		e.wall = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	m := startStandalone(t, func(e *Engine) {
+		e.monotonicClock = func() time.Duration { return time.Since(begun) }
+		e.wallClock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	})
-	m.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: asking}}}, nil)
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: approvalWorkflowYAML}}}, nil)
 	var r events.RunView
-	m.asks(t, events.VerbStart, events.StartRun{ID: "s", Workflow: "asking"}, &r)
+	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "s", Workflow: "asking"}, &r)
 	ahead.Store(int64(20 * 24 * time.Hour))
 	var why events.WhyView
-	m.asks(t, events.VerbWhy, events.GetRun{Run: r.ID}, &why)
+	m.mustRequest(t, events.VerbWhy, events.GetRun{Run: r.ID}, &why)
 	if got := why.Waiting[0].Summary; !strings.Contains(got, "no time comes for it now") || !strings.Contains(got, "penstock admin clock accept") {
 		t.Errorf("why says %s", got)
 	}

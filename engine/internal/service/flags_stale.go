@@ -12,18 +12,19 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// debtAfter is for how long everybody gets the same of a flag before it is a debt.
-const debtAfter = 30 * 24 * time.Hour
+// staleFlagAge is how long all users must get the same variant before a flag is
+// stale.
+const staleFlagAge = 30 * 24 * time.Hour
 
-// debt says why a flag is of no use any more; empty where it is.
-func (s *Service) debt(ctx context.Context, cat *workflows.Catalog, def *workflows.Flag, places []events.FlagPlaceView) string {
-	old := s.Now().Add(-debtAfter)
-	variant, since := sameForAll(cat, def, places)
+// staleFlagReason returns why a flag is no longer useful, or "" if it still is.
+func (s *Service) staleFlagReason(ctx context.Context, cat *workflows.Catalog, def *workflows.Flag, places []events.FlagPlaceView) string {
+	old := s.Now().Add(-staleFlagAge)
+	variant, since := uniformVariant(cat, def, places)
 	if variant == "" || since.After(old) {
 		return ""
 	}
 	stored, err := s.o.Definitions.Since(ctx, def.Origin.Digest)
-	if err != nil { // it is asked again soon
+	if err != nil { // checked again soon
 		s.o.Log.Warn("it is not known since when a flag is defined", "flag", def.Metadata.Name, "error", err)
 		return ""
 	}
@@ -36,13 +37,14 @@ func (s *Service) debt(ctx context.Context, cat *workflows.Catalog, def *workflo
 	return fmt.Sprintf("everybody has got %s everywhere since %s: take the flag out of the program, then out of the definitions", variant, since.Format(time.DateOnly))
 }
 
-// sameForAll gives the variant that everybody gets of a flag in every environment, and
-// since when, as far as runs and people have changed it; "" where some get another one.
-func sameForAll(cat *workflows.Catalog, def *workflows.Flag, places []events.FlagPlaceView) (variant string, since time.Time) {
+// uniformVariant returns the variant that all users get in every environment, and
+// the time of the last change by a run or user. It returns "" if users get different
+// variants.
+func uniformVariant(cat *workflows.Catalog, def *workflows.Flag, places []events.FlagPlaceView) (variant string, since time.Time) {
 	if def.Spec.Keep || len(def.Spec.Targeting) > 0 {
 		return "", since
 	}
-	for _, p := range ofItsServices(cat, places) {
+	for _, p := range filterToUsingServices(cat, places) {
 		gets, from := def.Spec.Off(), p.Since
 		switch {
 		case p.Off != nil:
@@ -62,10 +64,10 @@ func sameForAll(cat *workflows.Catalog, def *workflows.Flag, places []events.Fla
 	return variant, since
 }
 
-// ofItsServices leaves the environments of the services in which a flag was given to
-// anybody, as far as labels say whose an environment is: those of other services have
-// nothing to do with it.
-func ofItsServices(cat *workflows.Catalog, places []events.FlagPlaceView) (own []events.FlagPlaceView) {
+// filterToUsingServices keeps the environments of the services that have used a
+// flag, according to the service label. Environments of other services are
+// irrelevant to it.
+func filterToUsingServices(cat *workflows.Catalog, places []events.FlagPlaceView) (own []events.FlagPlaceView) {
 	service := func(p events.FlagPlaceView) string { return cat.Environments[p.Environment].Metadata.Labels["service"] }
 	used := map[string]bool{}
 	for _, p := range places {
@@ -81,26 +83,26 @@ func ofItsServices(cat *workflows.Catalog, places []events.FlagPlaceView) (own [
 	return own
 }
 
-// flagDebts are the flags that are a debt. They become one within a month, so nobody looks
-// through all environments for them at each request.
-type flagDebts struct {
-	mu      sync.Mutex
-	catalog string
-	at      time.Time
-	names   []string
+// staleFlagCache caches the names of stale flags. A flag takes a month to become
+// stale, so scanning all environments on every request is unnecessary.
+type staleFlagCache struct {
+	mu         sync.Mutex
+	catalog    string
+	computedAt time.Time
+	names      []string
 }
 
-// keepDebts is for how long they are remembered, with the same definitions.
-const keepDebts = time.Minute
+// staleFlagCacheTTL is how long the cache is valid if the definitions do not change.
+const staleFlagCacheTTL = time.Minute
 
-func (s *Service) flagDebts(ctx context.Context) []string {
-	d, catalog := &s.debts, s.o.Definitions.Current().Digest
+func (s *Service) staleFlagNames(ctx context.Context) []string {
+	d, catalog := &s.staleFlags, s.o.Definitions.Current().Digest
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.catalog != catalog || time.Since(d.at) > keepDebts {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience) // others wait for the same answer
+	if d.catalog != catalog || time.Since(d.computedAt) > staleFlagCacheTTL {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), environmentListTimeout) // other requests wait for the same result
 		defer cancel()
-		d.catalog, d.at, d.names = catalog, time.Now(), nil
+		d.catalog, d.computedAt, d.names = catalog, time.Now(), nil
 		for _, f := range s.listFlags(ctx, Principal{}) {
 			if f.Debt != "" {
 				d.names = append(d.names, f.Name)
@@ -110,9 +112,9 @@ func (s *Service) flagDebts(ctx context.Context) []string {
 	return d.names
 }
 
-// usersLeft says what a change of definitions means for users who have flags that it
-// removes, or had flags that it brings back.
-func (s *Service) usersLeft(changes []events.Definition) (texts []string) {
+// flagChangeWarnings describes how users are affected when a change removes a flag
+// or restores a removed one.
+func (s *Service) flagChangeWarnings(changes []events.Definition) (texts []string) {
 	cat := s.o.Definitions.Current()
 	for _, def := range changes {
 		what := map[string]string{"removed": "is removed: programs that still ask for it get their own default, and it was given to", "created": "was here before, and is given again to"}[def.Change]

@@ -13,10 +13,11 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// A subscription to all live events brings those about runs that its user may read.
-func TestUsersHearLiveWhatTheyMayRead(t *testing.T) {
+// A subscription to all live events delivers only those about runs that its user may
+// read.
+func TestLiveEvents_FilteredByPermission(t *testing.T) {
 	t.Parallel()
-	m := alone(t)
+	m := startStandalone(t)
 	seq := 0
 	next := func() string { seq++; return fmt.Sprint(seq) }
 	apply := func(reads string) {
@@ -29,10 +30,10 @@ spec:
   permissions: [{roles: [reader], allow: [run.read], workflows: [%s]}]
 `, reads)
 		for _, name := range []string{"mine", "theirs"} {
-			text += "---\n" + strings.Replace(resting, "NAME", name, 1)
+			text += "---\n" + strings.Replace(waitingWorkflowYAML, "NAME", name, 1)
 		}
 		var done events.Applied
-		m.asks(t, events.VerbApply, events.Apply{ID: next(), Files: []events.SourceFile{{Name: "d.yaml", Content: text}}}, &done)
+		m.mustRequest(t, events.VerbApply, events.Apply{ID: next(), Files: []events.SourceFile{{Name: "d.yaml", Content: text}}}, &done)
 		if len(done.Problems) > 0 {
 			t.Fatal(done.Text)
 		}
@@ -64,13 +65,13 @@ spec:
 		t.Fatal(err)
 	}
 	heard := map[string]int{}
-	hears := func(run string) bool { // by both subscriptions
-		patience := time.After(100 * time.Millisecond)
+	hears := func(run string) bool { // on both subscriptions
+		timeout := time.After(100 * time.Millisecond)
 		for heard[run] < 2 {
 			select {
 			case run := <-arrived:
 				heard[run]++
-			case <-patience:
+			case <-timeout:
 				return false
 			}
 		}
@@ -79,16 +80,17 @@ spec:
 	start := func(workflow string) string {
 		t.Helper()
 		var r events.RunView
-		m.asks(t, events.VerbStart, events.StartRun{ID: next(), Workflow: workflow}, &r)
+		m.mustRequest(t, events.VerbStart, events.StartRun{ID: next(), Workflow: workflow}, &r)
 		return r.ID
 	}
-	// listens waits until ana hears of runs that she may read: she may have to connect again.
+	// listens waits until ana receives events of a run that she may read, since she may
+	// have to reconnect.
 	listens := func() {
 		t.Helper()
-		soon(t, "ana hears of a run of hers", func() bool { return hears(start("mine")) })
+		eventually(t, "ana hears of a run of hers", func() bool { return hears(start("mine")) })
 	}
 
-	// Events come in order: when a later one is there, this one was not sent.
+	// Events arrive in order, so once a later one is received, this one was not sent.
 	silent := func(when string) {
 		t.Helper()
 		run := start("theirs")
@@ -102,12 +104,12 @@ spec:
 	apply("mine, theirs")
 	listens()
 	shown := start("theirs")
-	soon(t, "ana hears of a run that she may read by now", func() bool { return hears(shown) })
+	eventually(t, "ana hears of a run that she may read by now", func() bool { return hears(shown) })
 	apply("mine")
 	silent("after she has lost the permission")
 }
 
-const resting = `apiVersion: penstock/v1
+const waitingWorkflowYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: NAME}
 spec:
@@ -117,14 +119,14 @@ spec:
     done: {final: succeeded}
 `
 
-// A Go program that was written before installations had owners makes one that has
-// none, and its bots need no role.
-func TestAnInstallationOfAnOlderProgramHasNoOwner(t *testing.T) {
-	m := alone(t, func(e *Engine) { e.o.Owned = false })
+// A Go program that predates installation owners creates an installation without
+// one, and its bots need no role.
+func TestInstallation_HasNoOwnerByDefault(t *testing.T) {
+	m := startStandalone(t, func(e *Engine) { e.o.Owned = false })
 	if owner := m.defs.Owner(); owner != "" {
 		t.Errorf("it belongs to %q", owner)
 	}
-	if got := m.as(t, "bot", events.VerbEvents, events.ReadEvents{}); got.Status != events.StatusApplied {
+	if got := m.requestAs(t, "bot", events.VerbEvents, events.ReadEvents{}); got.Status != events.StatusApplied {
 		t.Errorf("a bot without a role reads events: %+v", got)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-const waits = `apiVersion: penstock/v1
+const queuedTaskYAML = `apiVersion: penstock/v1
 kind: TaskKind
 metadata: {name: noop}
 spec: {runs: repeatable}
@@ -28,14 +28,14 @@ spec:
     stopped: {final: failed}
 `
 
-// A message in the stream of tasks has an age, and a task has none: one whose
-// message is gone is published again, once, and still can be taken.
-func TestATaskOutlivesItsMessage(t *testing.T) {
+// Task messages expire, but tasks do not. A task whose message is gone is
+// republished once and can still be started.
+func TestRepublish_ReplacesMissingTaskMessage(t *testing.T) {
 	t.Parallel()
-	e := alone(t)
-	e.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: waits}}}, nil)
+	e := startStandalone(t)
+	e.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: queuedTaskYAML}}}, nil)
 	var view events.RunView
-	e.asks(t, events.VerbStart, events.StartRun{ID: "1", Workflow: "waits"}, &view)
+	e.mustRequest(t, events.VerbStart, events.StartRun{ID: "1", Workflow: "waits"}, &view)
 	stream, err := e.js.work.Stream(t.Context(), events.StreamTasks)
 	if err != nil {
 		t.Fatal(err)
@@ -60,11 +60,11 @@ func TestATaskOutlivesItsMessage(t *testing.T) {
 	if err := stream.Purge(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if err := e.renewTasks(t.Context(), e.owner.Now()-time.Hour.Milliseconds()); err != nil || count() != 0 {
+	if err := e.republishStaleTasks(t.Context(), e.owner.Now()-time.Hour.Milliseconds()); err != nil || count() != 0 {
 		t.Errorf("a task that has just begun to wait is missed already: %d messages, %v", count(), err)
 	}
 	for range 2 {
-		if err := e.renewTasks(t.Context(), e.owner.Now()); err != nil {
+		if err := e.republishStaleTasks(t.Context(), e.owner.Now()); err != nil {
 			t.Fatal(err)
 		}
 		published()
@@ -80,18 +80,18 @@ func TestATaskOutlivesItsMessage(t *testing.T) {
 	if err := json.Unmarshal(m.Data, &task); err != nil || task.Run != view.ID || task.AtOnce {
 		t.Errorf("published is %+v, %v; a worker has to ask before it begins", task, err)
 	}
-	old, err := publishedTasks(t.Context(), e.js.work, time.Now(), e.signed())
+	old, err := listPublishedTasks(t.Context(), e.js.work, time.Now(), e.newSignatureCheck())
 	if err != nil || len(old) != 0 {
 		t.Errorf("messages from before now count as new: %v, %v", old, err)
 	}
-	// As after a restore: a message is there, and its key is not the engine's.
+	// As after a restore: the message exists, but is not signed with the engine's key.
 	if err := stream.Purge(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := e.js.work.Publish(t.Context(), m.Subject, m.Data); err != nil {
 		t.Fatal(err)
 	}
-	if err := e.renewTasks(t.Context(), e.owner.Now()); err != nil {
+	if err := e.republishStaleTasks(t.Context(), e.owner.Now()); err != nil {
 		t.Fatal(err)
 	}
 	for deadline := time.Now().Add(30 * time.Second); count() < 2; time.Sleep(5 * time.Millisecond) {
@@ -106,19 +106,18 @@ func TestATaskOutlivesItsMessage(t *testing.T) {
 	}
 }
 
-// A partition that was stopped is passed over when tasks are looked for. When it goes
-// on, its tasks are.
-func TestTheTasksOfAPartitionThatGoesOnArePublishedAgain(t *testing.T) {
+// The check skips a stopped partition, and covers its tasks once it resumes.
+func TestRepublish_AfterPartitionResumes(t *testing.T) {
 	t.Parallel()
 	began := time.Now()
 	var ahead atomic.Int64
-	e := alone(t, func(e *Engine) {
-		e.wall = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
-		e.mono = func() time.Duration { return time.Since(began) + time.Duration(ahead.Load()) }
+	e := startStandalone(t, func(e *Engine) {
+		e.wallClock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+		e.monotonicClock = func() time.Duration { return time.Since(began) + time.Duration(ahead.Load()) }
 	})
-	e.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: waits}}}, nil)
+	e.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: queuedTaskYAML}}}, nil)
 	var view events.RunView
-	e.asks(t, events.VerbStart, events.StartRun{ID: "1", Workflow: "waits"}, &view)
+	e.mustRequest(t, events.VerbStart, events.StartRun{ID: "1", Workflow: "waits"}, &view)
 	stream, err := e.js.work.Stream(t.Context(), events.StreamTasks)
 	if err != nil {
 		t.Fatal(err)
@@ -127,19 +126,19 @@ func TestTheTasksOfAPartitionThatGoesOnArePublishedAgain(t *testing.T) {
 		info, err := stream.Info(t.Context())
 		return err == nil && info.State.Msgs > 0
 	}
-	soon(t, "the task is published", there)
-	time.Sleep(2 * time.Second) // in which the engine looks because it has just begun
+	eventually(t, "the task is published", there)
+	time.Sleep(2 * time.Second) // let the startup check finish
 	vp := events.Partition(record.Run, view.ID)
 	e.owner.Stop(vp, errors.New("it is looked at"))
 	if err := stream.Purge(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	ahead.Store(int64(2 * settled))
+	ahead.Store(int64(2 * taskPublishGrace))
 	if there() {
 		t.Fatal("the task is published while its partition is stopped")
 	}
-	e.asks(t, events.VerbNewEpoch, events.NewEpoch{Partition: &vp, Reason: "it was looked at", Confirm: true}, nil)
-	for deadline := time.Now().Add(settled / 2); !there(); time.Sleep(20 * time.Millisecond) {
+	e.mustRequest(t, events.VerbNewEpoch, events.NewEpoch{Partition: &vp, Reason: "it was looked at", Confirm: true}, nil)
+	for deadline := time.Now().Add(taskPublishGrace / 2); !there(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("the task is not published again")
 		}

@@ -6,9 +6,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// laidOut adds to a run what its workflow knows: what each state does, and which
-// ones come next when all goes well.
-func laidOut(w *workflows.Workflow, st *run.State, v *events.RunView) {
+// addUpcomingStates adds the kind of each visited state to a run's view, and the
+// states that follow if everything succeeds.
+func addUpcomingStates(w *workflows.Workflow, st *run.State, v *events.RunView) {
 	for i := range v.Path {
 		if s := w.Spec.States[v.Path[i].State]; s != nil {
 			v.Path[i].Kind = s.Kind()
@@ -19,22 +19,23 @@ func laidOut(w *workflows.Workflow, st *run.State, v *events.RunView) {
 	}
 	good := run.ToSuccess(w)
 	seen := map[string]bool{st.At: true}
-	for s := next(w, w.Spec.States[st.At], good); s != nil && !seen[s.Name]; s = next(w, s, good) {
+	for s := nextStateOnSuccess(w, w.Spec.States[st.At], good); s != nil && !seen[s.Name]; s = nextStateOnSuccess(w, s, good) {
 		seen[s.Name] = true
 		v.Ahead = append(v.Ahead, events.StateAhead{State: s.Name, Kind: s.Kind(), Outcome: s.Final})
 	}
 }
 
-// next is the state that follows one that succeeds: the first that it can lead to
-// from which the run can succeed. Conditions are not known yet.
-func next(w *workflows.Workflow, s *workflows.State, good map[string]int) *workflows.State {
+// nextStateOnSuccess returns the state that follows s if it succeeds: the first
+// target from which the run can still succeed. It ignores conditions, whose values
+// are not known yet.
+func nextStateOnSuccess(w *workflows.Workflow, s *workflows.State, toSuccess map[string]int) *workflows.State {
 	if s == nil {
 		return nil
 	}
 	var first *workflows.State
 	for _, arm := range s.Arms() {
 		to := w.Spec.States[arm.To]
-		_, leads := good[arm.To]
+		_, leads := toSuccess[arm.To]
 		switch {
 		case to == nil || !arm.Takes(events.Succeeded):
 		case leads:
@@ -46,8 +47,9 @@ func next(w *workflows.Workflow, s *workflows.State, good map[string]int) *workf
 	return first
 }
 
-// bound adds to the approval that is open what exactly is approved, and for where.
-func (s *Service) bound(st *run.State, waiting []events.WaitReason) {
+// addApprovalScope adds the exact content and the environments that an open approval
+// covers.
+func (s *Service) addApprovalScope(st *run.State, waiting []events.WaitReason) {
 	for i := range waiting {
 		if w := &waiting[i]; w.What == "approval" && st.Open != nil {
 			w.Bound = st.Open.Bound

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-func TestARepeatedRequestIsCarriedOutOnceAndGetsTheSameAnswer(t *testing.T) {
+func TestSingleflight_RunsOnceAndCachesResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r repeats[int]
+		var r singleflight[int]
 		done := 0
 		work := func(context.Context) (int, error) {
 			time.Sleep(12 * time.Second)
@@ -38,16 +38,16 @@ func TestARepeatedRequestIsCarriedOutOnceAndGetsTheSameAnswer(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if len(r.work) > 0 {
+		if len(r.calls) > 0 {
 			t.Error("answers are kept for ever")
 		}
 	})
 }
 
-// What may be another answer a moment later is worked out once for all who wait.
-func TestAnAnswerIsForThoseWhoWait(t *testing.T) {
+// Without the result cache, only concurrent callers share a result.
+func TestSingleflight_NoResultCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := repeats[int]{brief: true}
+		r := singleflight[int]{noResultCache: true}
 		done := 0
 		ask := func() (int, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

@@ -8,7 +8,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-func TestAFlagIsADebtWhenEverybodyGetsTheSameEverywhere(t *testing.T) {
+func TestUniformVariant(t *testing.T) {
 	cat := &workflows.Catalog{Environments: map[string]*workflows.Environment{}}
 	for name, service := range map[string]string{"staging": "shop", "production": "shop", "payroll": "payroll"} {
 		cat.Environments[name] = &workflows.Environment{Metadata: workflows.Metadata{Name: name, Labels: map[string]string{"service": service}}}
@@ -32,12 +32,12 @@ func TestAFlagIsADebtWhenEverybodyGetsTheSameEverywhere(t *testing.T) {
 		"switched off and never on again": {[]events.FlagPlaceView{place("staging", 0, nil), off}, "off", late},
 		"a run changes it":                {[]events.FlagPlaceView{place("staging", 100, nil), busy}, "", time.Time{}},
 	} {
-		if got, since := sameForAll(cat, &workflows.Flag{}, c.places); got != c.want || c.want != "" && !since.Equal(c.since) {
+		if got, since := uniformVariant(cat, &workflows.Flag{}, c.places); got != c.want || c.want != "" && !since.Equal(c.since) {
 			t.Errorf("%s: %q since %v, want %q since %v", name, got, since, c.want, c.since)
 		}
 	}
 	for _, spec := range []workflows.FlagSpec{{Targeting: []*workflows.FlagRule{{}}}, {Keep: true}} {
-		if got, _ := sameForAll(cat, &workflows.Flag{Spec: spec}, []events.FlagPlaceView{place("staging", 100, nil)}); got != "" {
+		if got, _ := uniformVariant(cat, &workflows.Flag{Spec: spec}, []events.FlagPlaceView{place("staging", 100, nil)}); got != "" {
 			t.Errorf("%+v is a debt, since everybody gets %s", spec, got)
 		}
 	}

@@ -8,34 +8,34 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func TestARunGoesOnWhileItsEnvironmentIsRenamed(t *testing.T) {
+func TestRenameEnvironment_RunContinues(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
-	d := s.deployer()
+	s := newTestEngine(t)
+	d := s.newDeployWorker()
 	bring := func(version string) string {
 		var r events.RunView
 		s.asAdmin(events.VerbStart, events.StartRun{ID: version, Workflow: "bring", Inputs: map[string]any{"version": version}}, &r)
 		return r.ID
 	}
 	first := bring("v1")
-	d.waits(first, "worker")
-	_, environment, _ := strings.Cut(place, "---\n")
+	d.awaitWaitReason(first, "worker")
+	_, environment, _ := strings.Cut(deployWorkflowYAML, "---\n")
 	renamed := strings.Replace(environment, "{name: place}", "{name: shop, formerly: [place]}", 1)
 	var applied events.Applied
 	s.asAdmin(events.VerbApply, events.Apply{ID: "renamed", Files: []events.SourceFile{{Name: "shop.yaml", Content: renamed}}}, &applied)
 	if applied.Text != "" || len(applied.Meaning) != 1 || applied.Meaning[0].Text != "Environment shop: was called place" {
 		t.Errorf("the change is %+v", applied)
 	}
-	d.deploys(first, "v1")
-	d.ran("v1") // asks by the former name
+	d.completeDeploy(first, "v1")
+	d.awaitHistory("v1") // uses the former name
 	second := bring("v2")
-	d.deploys(second, "v2")
-	if got, h := d.ran("v2"); !slices.Equal(got, []string{"v2", "v1"}) || h.Environment != "shop" {
+	d.completeDeploy(second, "v2")
+	if got, h := d.awaitHistory("v2"); !slices.Equal(got, []string{"v2", "v1"}) || h.Environment != "shop" {
 		t.Errorf("in %s ran %q", h.Environment, got)
 	}
 	for holds, verb := range []string{events.VerbEnvUnhold, events.VerbEnvHold} {
 		name := []string{"shop", "place"}[holds]
-		s.ask(s.admin, events.AdminSubject("admin", verb), events.HoldEnvironment{ID: verb, Environment: name})
+		s.request(s.admin, events.AdminSubject("admin", verb), events.HoldEnvironment{ID: verb, Environment: name})
 		var list events.Environments
 		s.asAdmin(events.VerbEnvironments, struct{}{}, &list)
 		if e := list.Environments; len(e) != 1 || e[0].Name != "shop" || e[0].Artifact != "v2" || e[0].Undefined || len(e[0].Holds) != holds {

@@ -19,18 +19,18 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// natsApart runs a server with the accounts of deployments/nats.conf, and
-// gives the file that tells engines of it.
-func natsApart(t *testing.T) string {
+// startExternalNATS starts a server with the accounts in deployments/nats.conf, and
+// returns the file that points engines to it.
+func startExternalNATS(t *testing.T) string {
 	t.Helper()
-	file, _ := natsWith(t, func(*server.Options) {})
+	file, _ := startExternalNATSWith(t, func(*server.Options) {})
 	return file
 }
 
-// natsWith is natsApart with other options.
-func natsWith(t *testing.T, prepare func(*server.Options)) (string, *server.Server) {
+// startExternalNATSWith is startExternalNATS with custom server options.
+func startExternalNATSWith(t *testing.T, prepare func(*server.Options)) (string, *server.Server) {
 	t.Helper()
-	o, err := server.ProcessConfigFile(shipped(t, "nats.conf"))
+	o, err := server.ProcessConfigFile(renderDeploymentFile(t, "nats.conf"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,12 +45,12 @@ func natsWith(t *testing.T, prepare func(*server.Options)) (string, *server.Serv
 	if !s.ReadyForConnections(time.Minute) {
 		t.Fatal("the server does not get ready")
 	}
-	return shipped(t, "external.json", "nats://127.0.0.1:4222", s.ClientURL()), s
+	return renderDeploymentFile(t, "external.json", "nats://127.0.0.1:4222", s.ClientURL()), s
 }
 
-// shipped copies a file of deployments with values for its variables, which the
-// environment has elsewhere: tests that run beside each other share that.
-func shipped(t *testing.T, name string, more ...string) string {
+// renderDeploymentFile copies a file from deployments with its variables filled in.
+// Parallel tests cannot use environment variables for that.
+func renderDeploymentFile(t *testing.T, name string, more ...string) string {
 	t.Helper()
 	values := append(more, "$PENSTOCK_SERVER_NAME", "one", "$PENSTOCK_STORE_DIR", t.TempDir())
 	for _, who := range []string{"SYS", "ENGINE", "WORKER", "PUBLISHER", "ADMIN", "MARTA", "LI", "BOT"} {
@@ -67,22 +67,22 @@ func shipped(t *testing.T, name string, more ...string) string {
 	return file
 }
 
-// member is an engine among others.
-type member struct {
+// testEngine is a running engine, standalone or in a cluster.
+type testEngine struct {
 	*Engine
-	stop  context.CancelFunc
-	ended chan error
+	stop   context.CancelFunc
+	runErr chan error
 }
 
-func join(t *testing.T, external, name string, prepare ...func(*Engine)) *member {
+func startEngineAndWait(t *testing.T, external, name string, prepare ...func(*Engine)) *testEngine {
 	t.Helper()
-	m := begin(t, external, name, prepare...)
-	m.ready(t)
+	m := startEngineAsync(t, external, name, prepare...)
+	m.awaitReady(t)
 	return m
 }
 
-// begin starts an engine, which may not be ready yet.
-func begin(t *testing.T, external, name string, prepare ...func(*Engine)) *member {
+// startEngineAsync starts an engine without waiting until it is ready.
+func startEngineAsync(t *testing.T, external, name string, prepare ...func(*Engine)) *testEngine {
 	t.Helper()
 	e, err := New(Options{Dir: t.TempDir(), Owned: true, HTTP: "none", External: external, Instance: name})
 	if err != nil {
@@ -91,27 +91,27 @@ func begin(t *testing.T, external, name string, prepare ...func(*Engine)) *membe
 	for _, f := range prepare {
 		f(e)
 	}
-	m := &member{Engine: e, ended: make(chan error, 1)}
+	m := &testEngine{Engine: e, runErr: make(chan error, 1)}
 	var ctx context.Context
 	ctx, m.stop = context.WithCancel(context.Background())
-	over := make(chan struct{}) // then its folder can be removed
-	go func() { defer close(over); m.ended <- e.Run(ctx) }()
+	over := make(chan struct{}) // closed once its directory can be removed
+	go func() { defer close(over); m.runErr <- e.Run(ctx) }()
 	t.Cleanup(func() { m.stop(); <-over })
 	return m
 }
 
-func (m *member) ready(t *testing.T) {
+func (m *testEngine) awaitReady(t *testing.T) {
 	t.Helper()
 	select {
 	case <-m.Ready():
-	case err := <-m.ended:
+	case err := <-m.runErr:
 		t.Fatalf("%s: %v", m.o.Instance, err)
 	case <-time.After(time.Minute):
 		t.Fatalf("%s does not get ready", m.o.Instance)
 	}
 }
 
-func (m *member) asks(t *testing.T, verb string, req, result any) {
+func (m *testEngine) mustRequest(t *testing.T, verb string, req, result any) {
 	t.Helper()
 	body, err := json.Marshal(req)
 	if err != nil {
@@ -133,13 +133,14 @@ func (m *member) asks(t *testing.T, verb string, req, result any) {
 	}
 }
 
-// until waits until the engines hold all partitions among them.
-func until(t *testing.T, members ...*member) {
+// awaitPartitionsShared waits until the engines together own all partitions, and
+// each owns some.
+func awaitPartitionsShared(t *testing.T, members ...*testEngine) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 		n, each := 0, true
 		for _, m := range members {
-			held := m.keeper.Held().Partitions.Len()
+			held := m.membership.Held().Partitions.Len()
 			n, each = n+held, each && held > 0
 		}
 		if n == events.Partitions && each {
@@ -149,14 +150,14 @@ func until(t *testing.T, members ...*member) {
 	t.Fatal("the partitions are not held by these engines")
 }
 
-const leads = `---
+const leadRolesYAML = `---
 apiVersion: penstock/v1
 kind: Roles
 metadata: {name: leads}
 spec: {roles: {lead: {users: [mate]}}}
 `
 
-const asking = `apiVersion: penstock/v1
+const approvalWorkflowYAML = `apiVersion: penstock/v1
 kind: Workflow
 metadata: {name: asking}
 spec:
@@ -167,16 +168,16 @@ spec:
     stopped: {final: failed}
 `
 
-// alarms fails the test where something is logged as amiss: what happens there is
-// as it should be.
-type alarms struct {
+// failOnWarnHandler is a slog.Handler that fails the test on unexpected warnings and
+// errors.
+type failOnWarnHandler struct {
 	slog.Handler
 	*testing.T
 }
 
-func (a alarms) Handle(_ context.Context, r slog.Record) error {
+func (a failOnWarnHandler) Handle(_ context.Context, r slog.Record) error {
 	var text strings.Builder
-	slow := false // the machine, which may have much to do
+	slow := false // timeouts are expected on a busy machine
 	r.Attrs(func(at slog.Attr) bool {
 		err, _ := at.Value.Any().(error)
 		slow = slow || errors.Is(err, context.DeadlineExceeded)
@@ -189,22 +190,22 @@ func (a alarms) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// The first engine makes what all of them share, and here each is the first.
-func TestEnginesStartTogether(t *testing.T) {
+// The first engine creates the shared state, and here all of them race to be first.
+func TestEngines_StartConcurrently(t *testing.T) {
 	t.Parallel()
-	external, folder := natsApart(t), t.TempDir()
-	if err := os.WriteFile(filepath.Join(folder, "asking.yaml"), []byte(asking+leads), 0o600); err != nil {
+	external, folder := startExternalNATS(t), t.TempDir()
+	if err := os.WriteFile(filepath.Join(folder, "asking.yaml"), []byte(approvalWorkflowYAML+leadRolesYAML), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	var all []*member
+	var all []*testEngine
 	for _, name := range []string{"a", "b", "c", "d"} {
-		all = append(all, begin(t, external, name, func(e *Engine) {
-			e.o.Workflows, e.o.Log = []string{folder}, slog.New(alarms{slog.Default().Handler(), t})
+		all = append(all, startEngineAsync(t, external, name, func(e *Engine) {
+			e.o.Workflows, e.o.Log = []string{folder}, slog.New(failOnWarnHandler{slog.Default().Handler(), t})
 		}))
 	}
 	with := 0
 	for _, m := range all {
-		m.ready(t)
+		m.awaitReady(t)
 		if _, err := os.Stat(filepath.Join(m.o.Dir, AdminFile)); err == nil {
 			with++
 		}
@@ -216,19 +217,19 @@ func TestEnginesStartTogether(t *testing.T) {
 		m.stop()
 	}
 	for _, m := range all {
-		if err := <-m.ended; err != nil {
+		if err := <-m.runErr; err != nil {
 			t.Errorf("%s: %v", m.o.Instance, err)
 		}
 	}
 }
 
-func TestEnginesShareThePartitionsAndGoOnForEachOther(t *testing.T) {
+func TestEngines_SharePartitionsAndFailOver(t *testing.T) {
 	t.Parallel()
-	external := natsApart(t)
-	a := join(t, external, "a")
-	b := join(t, external, "b")
-	until(t, a, b)
-	a.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: asking}}}, nil)
+	external := startExternalNATS(t)
+	a := startEngineAndWait(t, external, "a")
+	b := startEngineAndWait(t, external, "b")
+	awaitPartitionsShared(t, a, b)
+	a.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: approvalWorkflowYAML}}}, nil)
 	var runs []string
 	for i := range 16 {
 		var r events.RunView
@@ -236,31 +237,31 @@ func TestEnginesShareThePartitionsAndGoOnForEachOther(t *testing.T) {
 		if i%2 == 1 {
 			from, other = b, a
 		}
-		from.asks(t, events.VerbStart, events.StartRun{ID: fmt.Sprint("s", i), Workflow: "asking"}, &r)
-		other.asks(t, events.VerbGet, events.GetRun{Run: r.ID}, &r)
+		from.mustRequest(t, events.VerbStart, events.StartRun{ID: fmt.Sprint("s", i), Workflow: "asking"}, &r)
+		other.mustRequest(t, events.VerbGet, events.GetRun{Run: r.ID}, &r)
 		runs = append(runs, r.ID)
 	}
-	// b is killed: what it holds goes over, and nothing of it is lost.
+	// Kill b: its partitions move to a, and nothing is lost.
 	for _, c := range []*nats.Conn{b.broker.Engine, b.broker.Work, b.broker.Notify, b.broker.Ext} {
 		c.Close()
 	}
-	until(t, a)
+	awaitPartitionsShared(t, a)
 	for i, id := range runs {
 		var r events.RunView
-		a.asks(t, events.VerbCancel, events.CancelRun{ID: fmt.Sprint("c", i), Run: id}, nil)
+		a.mustRequest(t, events.VerbCancel, events.CancelRun{ID: fmt.Sprint("c", i), Run: id}, nil)
 		for deadline := time.Now().Add(time.Minute); r.Status != "done" && time.Now().Before(deadline); {
-			a.asks(t, events.VerbGet, events.GetRun{Run: id}, &r)
+			a.mustRequest(t, events.VerbGet, events.GetRun{Run: id}, &r)
 		}
 		if r.Status != "done" {
 			t.Errorf("run %s is %s", id, r.Status)
 		}
 	}
-	// c comes, and a is stopped: it hands over.
-	c := join(t, external, "c")
-	until(t, a, c)
+	// Start c and stop a, which hands over its partitions.
+	c := startEngineAndWait(t, external, "c")
+	awaitPartitionsShared(t, a, c)
 	a.stop()
-	if err := <-a.ended; err != nil {
+	if err := <-a.runErr; err != nil {
 		t.Error(err)
 	}
-	until(t, c)
+	awaitPartitionsShared(t, c)
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// rolesWith lets ana do something, and has bo read.
-func rolesWith(allow string) string {
+// rolesYAML returns Roles that allow ana the given actions, and bo run.read.
+func rolesYAML(allow string) string {
 	return fmt.Sprintf(`apiVersion: penstock/v1
 kind: Roles
 metadata: {name: people}
@@ -21,8 +21,9 @@ spec:
 `, allow)
 }
 
-// granted waits until the audit log knows since when somebody may do all that they may.
-func (s *stand) granted(q events.AskAccess) events.Grant {
+// awaitDatedGrant waits until the query returns a grant with its start time from the
+// audit log.
+func (s *testEngine) awaitDatedGrant(q events.AskAccess) events.Grant {
 	s.Helper()
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); {
 		var a events.Access
@@ -35,28 +36,28 @@ func (s *stand) granted(q events.AskAccess) events.Grant {
 	return events.Grant{}
 }
 
-func TestAccessSaysSinceWhenAndWhatCountedThen(t *testing.T) {
+func TestAccess_GrantTimesAndPastPermissions(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
+	s := newTestEngine(t)
 	apply := func(allow string) {
-		s.asAdmin(events.VerbApply, events.Apply{ID: "roles " + allow, Files: []events.SourceFile{{Name: "people.yaml", Content: rolesWith(allow)}}}, nil)
+		s.asAdmin(events.VerbApply, events.Apply{ID: "roles " + allow, Files: []events.SourceFile{{Name: "people.yaml", Content: rolesYAML(allow)}}}, nil)
 	}
-	s.add("publisher", "git", "")
+	s.addPrincipal("publisher", "git", "")
 	apply("run.start")
-	first := s.granted(events.AskAccess{Who: "ana"})
+	first := s.awaitDatedGrant(events.AskAccess{Who: "ana"})
 	s.asAdmin(events.VerbAuthRevoke, events.RevokePrincipal{Kind: "publisher", Name: "git"}, nil)
 	apply("run.start, run.cancel")
 	var second events.Grant
-	for second.Since == nil || !second.Since.After(*first.Since) { // the audit log has it a moment later
-		second = s.granted(events.AskAccess{Who: "ana"})
+	for second.Since == nil || !second.Since.After(*first.Since) { // the audit log lags slightly
+		second = s.awaitDatedGrant(events.AskAccess{Who: "ana"})
 	}
-	if got := s.granted(events.AskAccess{Who: "bo"}); !got.Since.Equal(*first.Since) {
+	if got := s.awaitDatedGrant(events.AskAccess{Who: "bo"}); !got.Since.Equal(*first.Since) {
 		t.Errorf("bo may read since %v, and did before the change at %v", got.Since, second.Since)
 	}
-	if got := s.granted(events.AskAccess{Who: "ana", Action: "run.cancel", Thing: "*"}); !got.Since.Equal(*second.Since) {
+	if got := s.awaitDatedGrant(events.AskAccess{Who: "ana", Action: "run.cancel", Thing: "*"}); !got.Since.Equal(*second.Since) {
 		t.Errorf("ana may cancel since %v, want %v", got.Since, second.Since)
 	}
-	then := s.granted(events.AskAccess{Who: "ana", At: *first.Since})
+	then := s.awaitDatedGrant(events.AskAccess{Who: "ana", At: *first.Since})
 	if !slices.Equal(then.May, []string{"run.start"}) || then.File != "people.yaml" || then.Line != 6 || !then.Since.Equal(*first.Since) {
 		t.Errorf("then ana had %+v", then)
 	}
@@ -64,14 +65,14 @@ func TestAccessSaysSinceWhenAndWhatCountedThen(t *testing.T) {
 	if s.asAdmin(events.VerbAccess, events.AskAccess{Who: "ana", Action: "run.cancel", Thing: "*", At: *first.Since}, &a); a.Allowed == nil || *a.Allowed {
 		t.Errorf("then ana could not cancel, and the answer is %+v", a)
 	}
-	if got := s.granted(events.AskAccess{Who: "git", At: *first.Since}); got.Kind != "publisher" {
+	if got := s.awaitDatedGrant(events.AskAccess{Who: "git", At: *first.Since}); got.Kind != "publisher" {
 		t.Errorf("then there was a credential for git, and the answer is %+v", got)
 	}
 }
 
-func TestAccessAnswersAboutSeveralActionsAtOnce(t *testing.T) {
+func TestAccess_MultipleActions(t *testing.T) {
 	t.Parallel()
-	s := newStand(t)
+	s := newTestEngine(t)
 	var a events.Access
 	s.asAdmin(events.VerbAccess, events.AskAccess{Who: "marta", Actions: []string{"run.read", "run.cancel"}, Thing: "triggered"}, &a)
 	if len(a.Cannot) != 1 || !strings.Contains(a.Cannot["run.cancel"], "gives marta run.cancel") {

@@ -11,17 +11,17 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// alone is an engine with the embedded server, which syncs lazily.
-func alone(t *testing.T, prepare ...func(*Engine)) *member {
-	return join(t, "", "one", append([]func(*Engine){func(e *Engine) { e.o.Listen, e.o.Sync = "127.0.0.1:0", "lazy" }}, prepare...)...)
+// startStandalone starts an engine with the embedded server and lazy syncing.
+func startStandalone(t *testing.T, prepare ...func(*Engine)) *testEngine {
+	return startEngineAndWait(t, "", "one", append([]func(*Engine){func(e *Engine) { e.o.Listen, e.o.Sync = "127.0.0.1:0", "lazy" }}, prepare...)...)
 }
 
-// story reads what happened to a run, page after page, as its ids and types.
-func (m *member) story(t *testing.T, q events.ReadEvents) (list []string) {
+// readAllEvents reads all pages of events, and returns the ID and type of each.
+func (m *testEngine) readAllEvents(t *testing.T, q events.ReadEvents) (list []string) {
 	t.Helper()
 	for {
 		var page events.EventPage
-		m.asks(t, events.VerbEvents, q, &page)
+		m.mustRequest(t, events.VerbEvents, q, &page)
 		for i, e := range page.Events {
 			list = append(list, e.ID+" "+events.ShortType(e.Type))
 			if i < len(page.Cursors)-1 && page.Cursors[i] >= page.Next {
@@ -35,39 +35,39 @@ func (m *member) story(t *testing.T, q events.ReadEvents) (list []string) {
 	}
 }
 
-func TestARunsEventsAreAllThereHoweverManyOthersThereAre(t *testing.T) {
+func TestRunEvents_CompleteInBusyStream(t *testing.T) {
 	t.Parallel()
-	m := alone(t)
-	m.asks(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: asking}}}, nil)
+	m := startStandalone(t)
+	m.mustRequest(t, events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: approvalWorkflowYAML}}}, nil)
 	var r events.RunView
-	m.asks(t, events.VerbStart, events.StartRun{ID: "s", Workflow: "asking"}, &r)
+	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "s", Workflow: "asking"}, &r)
 	for i := range 10_500 {
 		if _, err := m.js.notify.PublishAsync("penstock.out.default.=.=.other", []byte(`{"specversion":"1.0","id":"x","source":"y","type":"z"}`), jetstream.WithStallWait(time.Minute)); err != nil {
 			t.Fatal(i, err)
 		}
 	}
 	<-m.js.notify.PublishAsyncComplete()
-	m.asks(t, events.VerbCancel, events.CancelRun{ID: "c", Run: r.ID}, nil)
-	m.ends(t, r.ID, events.Cancelled)
+	m.mustRequest(t, events.VerbCancel, events.CancelRun{ID: "c", Run: r.ID}, nil)
+	m.awaitOutcome(t, r.ID, events.Cancelled)
 
 	var want []string
-	soon(t, "the end of the run is published", func() bool {
-		want = m.story(t, events.ReadEvents{Run: r.ID})
+	eventually(t, "the end of the run is published", func() bool {
+		want = m.readAllEvents(t, events.ReadEvents{Run: r.ID})
 		return len(want) > 0 && want[len(want)-1][len(want[len(want)-1])-len("run.finished"):] == "run.finished"
 	})
 	for _, limit := range []int{1, 3, 0} {
-		if got := m.story(t, events.ReadEvents{Run: r.ID, Whole: true, Limit: limit}); !slices.Equal(got, want) {
+		if got := m.readAllEvents(t, events.ReadEvents{Run: r.ID, Whole: true, Limit: limit}); !slices.Equal(got, want) {
 			t.Errorf("in pages of %d: %q, want %q", limit, got, want)
 		}
 	}
-	finished := m.story(t, events.ReadEvents{Run: r.ID, Whole: true, Types: []string{"run.finished"}})
+	finished := m.readAllEvents(t, events.ReadEvents{Run: r.ID, Whole: true, Types: []string{"run.finished"}})
 	if !slices.Equal(finished, want[len(want)-1:]) {
 		t.Errorf("of one type: %q", finished)
 	}
 
-	// A day later the audit log has what the store has let go of.
+	// Simulate a day later, when only the audit log has the older records.
 	subject := events.LogSubject("run", r.ID)
-	soon(t, "the audit log has the run", func() bool {
+	eventually(t, "the audit log has the run", func() bool {
 		last, err := m.log.Last(t.Context(), subject)
 		at, unknown := audit.Position(t.Context(), m.audit)
 		return err == nil && unknown == nil && at >= last.Seq
@@ -80,7 +80,7 @@ func TestARunsEventsAreAllThereHoweverManyOthersThereAre(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, limit := range []int{1, 0} {
-		if got := m.story(t, events.ReadEvents{Run: r.ID, Whole: true, Limit: limit}); !slices.Equal(got, want) {
+		if got := m.readAllEvents(t, events.ReadEvents{Run: r.ID, Whole: true, Limit: limit}); !slices.Equal(got, want) {
 			t.Errorf("from the audit log, in pages of %d: %q, want %q", limit, got, want)
 		}
 	}
