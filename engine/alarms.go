@@ -15,7 +15,7 @@ import (
 // with their stream. It does not block.
 func (e *Engine) reportIngressLoss(recorded, last uint64) {
 	e.owner.Tell("/penstock/events", events.EventRefused, time.UnixMilli(e.peers.Now()).UTC(), events.Happening{Reasons: []string{fmt.Sprintf(
-		"the stream of incoming events was made anew, or restored from a backup, or has lost its end: it ends at %d, and events up to %d were recorded before; what it has lost must be sent again", last, recorded)}})
+		"the stream of incoming events was recreated, restored from a backup or truncated: it ends at sequence %d, but events up to %d were already recorded; send the lost events again", last, recorded)}})
 }
 
 // timerHoldReason returns why the timers of a run are suspended, or "" if this

@@ -56,7 +56,7 @@ func (e *Engine) repairCheckpoints(ctx context.Context) error {
 	if !ours || !e.isStandalone() {
 		return nil
 	}
-	replacement, err := json.Marshal(partition.Checkpoint{Stop: "its checkpoint could not be read, since the store's file is damaged: it is not known whether records were lost"})
+	replacement, err := json.Marshal(partition.Checkpoint{Stop: "its checkpoint is unreadable because the store's file is damaged, so records may have been lost"})
 	if err != nil {
 		return err
 	}

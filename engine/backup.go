@@ -160,7 +160,7 @@ func checkRestoreDir(dir string) (entries []string, err error) {
 	}
 	for _, e := range list {
 		if !slices.Contains([]string{"jetstream", "auth", "broker.json", broker.FormatFile, "lock", "stopped", "lost+found", taskKeyFile}, e.Name()) {
-			return nil, fmt.Errorf("data directory %s is not empty (it has %s): a backup is restored to an empty one, never over what is there", dir, e.Name())
+			return nil, fmt.Errorf("data directory %s is not empty (it contains %s); restore the backup into an empty directory", dir, e.Name())
 		}
 		entries = append(entries, e.Name())
 	}

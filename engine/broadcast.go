@@ -24,7 +24,7 @@ func (e *Engine) acceptAllClocks(ctx context.Context) ([]events.EngineClock, err
 	for _, p := range got {
 		var c events.EngineClock
 		if err := json.Unmarshal(p, &c); err != nil {
-			return all, fmt.Errorf("the answer of another engine cannot be read: %w", err)
+			return all, fmt.Errorf("cannot decode the response of another engine: %w", err)
 		}
 		all = append(all, c)
 	}
@@ -70,7 +70,7 @@ func (e *Engine) broadcastEpochRequest(ctx context.Context, by string, req event
 	for _, p := range got {
 		var resp epochResponse
 		if fault := json.Unmarshal(p, &resp); fault != nil {
-			return list, fmt.Errorf("the answer of another engine cannot be read: %w", fault)
+			return list, fmt.Errorf("cannot decode the response of another engine: %w", fault)
 		}
 		if resp.Error != "" {
 			err = errors.Join(err, fmt.Errorf("engine %s: %s", resp.Instance, resp.Error))

@@ -86,7 +86,7 @@ func TestNewEpoch_ResumesPartitionOnAnotherEngine(t *testing.T) {
 			t.Fatal(err)
 		}
 		again := c.svc.Handle(t.Context(), service.Principal{Kind: "admin", Name: "admin"}, events.VerbNewEpoch, body)
-		if again.Code != events.CodeConflict || !strings.Contains(again.Reason, "none of the engines") {
+		if again.Code != events.CodeConflict || !strings.Contains(again.Reason, "not stopped on any engine") {
 			t.Errorf("of a partition that goes on it says %+v", again)
 		}
 	}

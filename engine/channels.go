@@ -29,7 +29,7 @@ func (e *Engine) runChannels(ctx context.Context) {
 			})
 			all.Go(func() { m.Digests(running) })
 		} else if err := memory.Forget(ctx); err != nil && ctx.Err() == nil {
-			log.Warn("what happens until a channel is about runs may be told to it", "error", err)
+			log.Warn("cannot reset the position of channel notifications; a channel that subscribes to runs later may receive old events", "error", err)
 		}
 		for ctx.Err() == nil && e.defs.Current().AboutRuns() == wanted {
 			select {

@@ -29,7 +29,7 @@ func TestFailingConnection_ReportedAfterGracePeriod(t *testing.T) {
 	if why := put("github", connect.Status{Error: "away", Since: time.Now(), Owes: true}); why != "" {
 		t.Errorf("a service that is away for a moment: %s", why)
 	}
-	if why := put(webhook.MissedBy("github"), connect.Status{Error: "Bad credentials", Since: hour, Owes: true}); !strings.Contains(why, "github has failed since") || !strings.Contains(why, "Bad credentials") {
+	if why := put(webhook.MissedBy("github"), connect.Status{Error: "Bad credentials", Since: hour, Owes: true}); !strings.Contains(why, "github has been failing since") || !strings.Contains(why, "Bad credentials") {
 		t.Errorf("a token that does not count any more: %q", why)
 	}
 }

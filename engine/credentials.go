@@ -24,7 +24,7 @@ import (
 const (
 	AdminFile   = "admin.json"   // credential of the administrator
 	WorkerFile  = "worker.json"  // credential of workers on this host
-	taskKeyFile = "task-key.pem" // signs tasks
+	taskKeyFile = "task-key.pem" // task signing key
 	pemType     = "PENSTOCK TASK KEY"
 
 	localWorker = "local" // principal name of the workers on this host
@@ -44,11 +44,11 @@ func loadOrCreateTaskKey(dir string) (ed25519.PrivateKey, error) {
 		return key, broker.WriteFile(path, block)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the key that signs tasks: %w", err)
+		return nil, fmt.Errorf("cannot read the task signing key: %w", err)
 	}
 	block, _ := pem.Decode(p)
 	if block == nil || block.Type != pemType || len(block.Bytes) != ed25519.SeedSize {
-		return nil, fmt.Errorf("the key that signs tasks: %s holds no such key; restore it, or remove it to have a new one made", path)
+		return nil, fmt.Errorf("%s is not a valid task signing key; restore the file, or delete it to generate a new key", path)
 	}
 	return ed25519.NewKeyFromSeed(block.Bytes), nil
 }
@@ -161,7 +161,7 @@ func (e *Engine) propagateCredentialChange(ctx context.Context, renewed *bus.Cre
 			e.o.Log.Error("a credential in the data directory still has its previous secret; restart the server before that secret expires", "file", path, "error", err)
 		}
 	}
-	e.broadcastAndWait(ctx, topicCredentials, e.broker.CredentialsAt(), "a change of credentials")
+	e.broadcastAndWait(ctx, topicCredentials, e.broker.CredentialsAt(), "a credential change")
 }
 
 // awaitCredentials responds to a peer once this engine has seen the peer's

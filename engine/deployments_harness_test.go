@@ -35,7 +35,7 @@ type deployHarness struct {
 	states         map[string]*run.State // by run
 	recordedEvents int                   // number of incoming events
 
-	leaveQueued    func(*events.Task) bool           // reports whether a task is left waiting
+	leaveQueued    func(*events.Task) bool           // reports whether to leave a task queued
 	leaveRunning   func(*events.Task) bool           // reports whether a task is started and left running
 	overrideResult func(*events.Task) *events.Result // may return nil for the default result
 	tasks          map[string]*events.Task           // by ID
@@ -476,7 +476,7 @@ func deployState(environment, next string) string {
 	return fmt.Sprintf("%[1]s: {deploy: {environment: %[1]s, strategy: blue-green, artifact: '${{ build.digest }}'}, next: %[2]s, onFail: stopped}", environment, next)
 }
 
-// canaryState is a canary that waits at 10 % for an approval.
+// canaryState is a canary that waits at 10% for an approval.
 func canaryState(environment, next string) string {
 	return fmt.Sprintf("%[1]s: {deploy: {environment: %[1]s, strategy: canary, artifact: '${{ build.digest }}', "+
 		"steps: [{weight: 10}, {approval: {quorum: [{role: managers, count: 1}]}}, {weight: 100}]}, next: %[2]s, onFail: stopped}", environment, next)

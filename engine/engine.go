@@ -187,26 +187,26 @@ const defaultHeartbeat = 2 * time.Second
 // New validates the options and returns an Engine. It starts nothing.
 func New(o Options) (*Engine, error) {
 	if o.Dir == "" {
-		return nil, errors.New("engine: a data directory is needed")
+		return nil, errors.New("engine: a data directory is required")
 	}
 	o.HTTP = cmp.Or(o.HTTP, DefaultHTTP)
 	o.Heartbeat = cmp.Or(o.Heartbeat, defaultHeartbeat)
 	o.HeartbeatTimeout = cmp.Or(o.HeartbeatTimeout, run.HeartbeatTimeout)
 	if o.HeartbeatTimeout < 2*o.Heartbeat {
-		return nil, fmt.Errorf("engine: the heartbeat timeout %v must be at least twice the heartbeat %v", o.HeartbeatTimeout, o.Heartbeat)
+		return nil, fmt.Errorf("engine: the heartbeat timeout %v must be at least twice the heartbeat interval %v", o.HeartbeatTimeout, o.Heartbeat)
 	}
 	o.KeepRecords = cmp.Or(o.KeepRecords, 24*time.Hour)
 	if o.WorkflowsPoll = cmp.Or(o.WorkflowsPoll, time.Minute); o.WorkflowsPoll < time.Second {
-		return nil, fmt.Errorf("engine: repositories of definitions cannot be asked every %v, but every second at most", o.WorkflowsPoll)
+		return nil, fmt.Errorf("engine: the poll interval for repositories of definitions must be at least 1s, not %v", o.WorkflowsPoll)
 	}
 	if _, err := sources.New(sources.Options{Places: o.Workflows}); err != nil {
 		return nil, err
 	}
 	if (o.OIDC.Issuer == "") != (o.OIDC.Client == "") {
-		return nil, errors.New("engine: an OpenID provider needs both its issuer and the id of a client")
+		return nil, errors.New("engine: an OpenID provider requires both an issuer and a client ID")
 	}
 	if (o.TLSCert == "") != (o.TLSKey == "") || o.TLSCA != "" && o.TLSCert == "" {
-		return nil, errors.New("engine: TLS needs both a certificate and its key")
+		return nil, errors.New("engine: TLS requires both a certificate and its key")
 	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
@@ -406,7 +406,7 @@ func (e *Engine) syncSchedules(ctx context.Context) error {
 	for _, id := range slices.Compact(ids) {
 		a := e.peers.Do(ctx, record.Schedule, id, record.Input{ID: "set", Kind: record.InScheduleSet, By: "engine"})
 		if !a.Final() {
-			errs = append(errs, fmt.Errorf("schedule %s is not set: %s", id, a.Reason))
+			errs = append(errs, fmt.Errorf("cannot update schedule %s: %s", id, a.Reason))
 		}
 	}
 	return errors.Join(errs...)
@@ -464,7 +464,7 @@ func (e *Engine) serve(parent context.Context) error {
 	defer release()
 	var held sync.WaitGroup
 	if e.logFollower != nil {
-		held.Go(func() { fail("the log", e.logFollower.run(holding)) })
+		held.Go(func() { fail("follow the log", e.logFollower.run(holding)) })
 		work.Go(func() { e.defs.Follow(ctx, e.onDefinitionsChanged) })
 		work.Go(func() { e.sources.Compare(ctx) })
 		work.Go(func() { e.connections.Follow(ctx, e.o.Log) })
@@ -472,7 +472,7 @@ func (e *Engine) serve(parent context.Context) error {
 	held.Go(func() { fail("partitions", e.membership.Run(holding)) })
 	if e.awaitStartup(ctx) {
 		listening := make(chan struct{})
-		work.Go(func() { fail("api on the bus", e.svc.Serve(ctx, func() { close(listening) })) })
+		work.Go(func() { fail("bus API", e.svc.Serve(ctx, func() { close(listening) })) })
 		work.Go(func() { e.broker.Watch(ctx, e.reportFrozenStream) })
 		work.Go(func() { e.runBackgroundVerifier(ctx) })
 		work.Go(func() { e.runTaskRepublisher(ctx) })
@@ -522,7 +522,7 @@ func (e *Engine) reportFrozenStream(f broker.Frozen) {
 		e.svc.Emit(events.StoreRecovered, events.Happening{By: f.Stream})
 		return
 	}
-	e.o.Log.Error("a stream accepts no writes; all work waits until it does", "stream", f.Stream, "error", f.Err)
+	e.o.Log.Error("a stream is not accepting writes; all work is paused until it does", "stream", f.Stream, "error", f.Err)
 	e.svc.Emit(events.StoreFrozen, events.Happening{By: f.Stream, Reason: f.Err.Error()})
 }
 
@@ -547,14 +547,14 @@ func (e *Engine) awaitStartup(ctx context.Context) bool {
 	}
 	if e.logFollower != nil && e.logFollower.isLoading() { // another engine took the partitions that this one would have loaded
 		if err := e.logFollower.loadInitial(ctx, nil, nil); err != nil {
-			e.stopWithError(fmt.Errorf("the log: %w", err))
+			e.stopWithError(fmt.Errorf("read the log: %w", err))
 			return false
 		}
 	}
 	if e.logFollower != nil { // catch up, so that a flag that was just turned off is not served as on
 		known, cancel := context.WithTimeout(ctx, catchUpTimeout)
 		if err := e.logFollower.awaitCatchUp(known); err != nil && ctx.Err() == nil {
-			e.o.Log.Warn("this engine begins to answer before it knows the newest records", "error", err)
+			e.o.Log.Warn("serving requests before reading the newest records", "error", err)
 		}
 		cancel()
 	}

@@ -164,7 +164,7 @@ func (f *logFollower) indexEntry(e journal.Entry) {
 			return
 		}
 		f.lastDecodeErrorAt = time.Now()
-		f.logger.Error("cannot read a record; lists do not show it", "subject", e.Subject, "sequence", e.Seq, "error", err)
+		f.logger.Error("cannot read a record; it is omitted from lists", "subject", e.Subject, "sequence", e.Seq, "error", err)
 		return
 	}
 	f.observe(entry)
@@ -197,7 +197,7 @@ func (f *logFollower) awaitCatchUp(ctx context.Context) error {
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			return fmt.Errorf("of the record, which ends at %d, this engine has read up to %d: %w", end, at, context.Cause(ctx))
+			return fmt.Errorf("the log ends at sequence %d, but this engine has read only up to %d: %w", end, at, context.Cause(ctx))
 		}
 	}
 }

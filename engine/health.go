@@ -26,20 +26,20 @@ func (e *Engine) checkReady() error {
 	case !e.broker.Engine.IsConnected():
 		return errors.New("not connected to NATS")
 	case !e.membership.Valid():
-		return errors.New("this engine's lease has run out: NATS does not answer, or stores nothing; other engines may have its partitions")
+		return errors.New("this engine's lease has expired because NATS is unreachable or is not accepting writes; other engines may have taken over its partitions")
 	}
 	broken := e.broker.Broken()
 	for _, stream := range slices.Sorted(maps.Keys(broken)) {
 		return broken[stream]
 	}
 	if err := e.broker.Refusing(); err != nil {
-		return fmt.Errorf("the store takes nothing: %w", cmp.Or(e.broker.Full(), err))
+		return fmt.Errorf("the store is not accepting writes: %w", cmp.Or(e.broker.Full(), err))
 	}
 	if err := cmp.Or(e.taskRelay.Stuck(), e.eventRelay.Stuck()); err != nil {
 		return err
 	}
 	if p := summarizePartitions(e.membership.Members()); p.availableCount() <= 0 {
-		return fmt.Errorf("no partition works: %s", p)
+		return fmt.Errorf("no partition is available: %s", p)
 	}
 	return nil
 }
@@ -53,15 +53,15 @@ func (e *Engine) degradations() map[string]string {
 	}
 	for _, m := range e.membership.Members() {
 		if len(m.Differ) > 0 {
-			all["record"] = fmt.Sprintf("a decision comes out otherwise when it is made again: partition %d: %s", m.Differ[0].Partition, m.Differ[0].Reason)
+			all["record"] = fmt.Sprintf("a decision replays to a different result: partition %d: %s", m.Differ[0].Partition, m.Differ[0].Reason)
 		}
 	}
 	if why := e.owner.ClockHeld(); why != "" {
-		all["timers"] = "timers are held: " + why
+		all["timers"] = "timers are suspended: " + why
 	}
 	for _, f := range e.broker.Store().Streams {
 		if f.Nearly() {
-			all["store"] = f.String() + ", and refuses what is new when it is full"
+			all["store"] = f.String() + ", and will reject writes when it is full"
 		}
 	}
 	if full := e.broker.Full(); full != nil {
@@ -70,7 +70,7 @@ func (e *Engine) degradations() map[string]string {
 	if e.membership.Held().Has(e.sourcesSingleton) {
 		for _, src := range e.sources.Status() {
 			if src.Error != "" {
-				all["definitions"] = fmt.Sprintf("%s cannot be read: %s", src.Source, src.Error)
+				all["definitions"] = fmt.Sprintf("cannot read %s: %s", src.Source, src.Error)
 			}
 		}
 	}
@@ -80,7 +80,7 @@ func (e *Engine) degradations() map[string]string {
 	}
 	if stuck := e.stuckEnvironments(); len(stuck) > 0 {
 		name := slices.Sorted(maps.Keys(stuck))[0]
-		all["environments"] = fmt.Sprintf("%d locked by runs that have ended; the first is %s, by %s: penstock why %s", len(stuck), name, stuck[name], stuck[name])
+		all["environments"] = fmt.Sprintf("%d locked by finished runs; the first is %s, locked by %s; see penstock why %s", len(stuck), name, stuck[name], stuck[name])
 	}
 	return all
 }
@@ -107,7 +107,7 @@ func summarizePartitions(members []cluster.Member) (p partitionSummary) {
 func (p partitionSummary) availableCount() int { return p.held - p.stopped }
 
 func (p partitionSummary) String() string {
-	text := fmt.Sprintf("of %d, %d are stopped and %d are held by nobody", events.Partitions, p.stopped, events.Partitions-p.held)
+	text := fmt.Sprintf("of %d partitions, %d are stopped and %d have no owner", events.Partitions, p.stopped, events.Partitions-p.held)
 	if p.firstStopReason != "" {
 		text += "; " + p.firstStopReason
 	}
@@ -145,7 +145,7 @@ func (e *Engine) watchHealth(ctx context.Context) {
 		}
 		for name, run := range e.stuckEnvironments() {
 			if e.membership.Held().Partitions.Has(events.Partition("env", name)) { // only the partition's owner logs it
-				now["environment "+name] = "it stays locked by run " + run + ", which has ended: look at the target, then penstock environments free " + name
+				now["environment "+name] = "still locked by run " + run + ", which has finished; check the target, then run penstock environments free " + name
 			}
 		}
 		for what, why := range now {
@@ -156,7 +156,7 @@ func (e *Engine) watchHealth(ctx context.Context) {
 		}
 		for what := range logged {
 			if now[what] == "" {
-				e.o.Log.Info("a health check succeeds again", "what", what)
+				e.o.Log.Info("a health check recovered", "what", what)
 				delete(logged, what)
 			}
 		}

@@ -39,7 +39,7 @@ func TestHealth_UnreadyOnlyIfAllPartitionsStop(t *testing.T) {
 	}
 	var info events.ServerInfo
 	m.mustRequest(t, events.VerbServer, struct{}{}, &info)
-	if !strings.Contains(info.NotReady, "no partition works") || len(info.Degraded) == 0 {
+	if !strings.Contains(info.NotReady, "no partition is available") || len(info.Degraded) == 0 {
 		t.Errorf("status says %q, %q", info.NotReady, info.Degraded)
 	}
 	x := &Engine{broker: m.broker, membership: expiredKeeper{m.membership}}

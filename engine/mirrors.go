@@ -122,7 +122,7 @@ func (e *Engine) disconnectedChannelProblem() string {
 	for _, name := range slices.Sorted(maps.Keys(channels)) {
 		if chat := channels[name].Spec.Chat; chat != nil {
 			if why := e.connections.Missing(chat); why != "" {
-				return fmt.Sprintf("nobody reads the channel %s: %s", name, why)
+				return fmt.Sprintf("channel %s cannot deliver messages: %s", name, why)
 			}
 		}
 	}
@@ -140,7 +140,7 @@ func (e *Engine) failingConnectionProblem(ctx context.Context) string {
 		for _, of := range []string{c.Name, webhook.MissedBy(c.Name)} {
 			s, err := connect.NewMemory(e.mirrorState, of).Status(ctx)
 			if err == nil && s.Owes && time.Since(s.Since) > connectionFailureGrace {
-				return fmt.Sprintf("%s has failed since %s: %s; penstock connect list tells more", c.Name, s.Since.UTC().Format(time.RFC3339), s.Error)
+				return fmt.Sprintf("%s has been failing since %s: %s; see penstock connect list for details", c.Name, s.Since.UTC().Format(time.RFC3339), s.Error)
 			}
 		}
 	}

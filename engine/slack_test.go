@@ -47,7 +47,7 @@ func TestSlack_ApprovesRun(t *testing.T) {
 	if len(done.Problems) > 0 {
 		t.Fatal(done.Text)
 	}
-	if why := m.degradations()["connections"]; !strings.Contains(why, "channel releases: Slack is not connected") {
+	if why := m.degradations()["connections"]; !strings.Contains(why, "channel releases cannot deliver messages: Slack is not connected") {
 		t.Errorf("without a connection the status says %q", why)
 	}
 	if a := m.requestAs(t, "ana", events.VerbChannelTest, events.TestChannel{ID: "t", Channel: "releases"}); !strings.Contains(a.Reason, "penstock connect slack") {
@@ -113,7 +113,7 @@ func TestSlack_ApprovesRun(t *testing.T) {
 	m.mustRequest(t, events.VerbChannelTest, events.TestChannel{ID: "t", Channel: "releases"}, nil)
 	s.Until("a message about no run", func() bool {
 		all := s.Messages("C1")
-		return len(all) == 2 && strings.HasPrefix(all[1].Shown(), "Test of channel releases: admin has sent this message")
+		return len(all) == 2 && strings.HasPrefix(all[1].Shown(), "Test of channel releases: admin sent this message")
 	})
 
 	s.Channel("C1", "not_in_channel")

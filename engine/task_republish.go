@@ -135,7 +135,7 @@ func (e *Engine) republishFromRecord(entry journal.Entry, tasks []string) (other
 	})
 	if len(others) < len(tasks) {
 		e.owner.Again(r, tasks)
-		e.withTraceID(e.o.Log, r).Info("published a waiting task again", "run", r.ID)
+		e.withTraceID(e.o.Log, r).Info("republished a queued task", "run", r.ID)
 	}
 	return others, nil
 }

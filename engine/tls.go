@@ -52,7 +52,7 @@ func (c *certReloader) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, e
 		c.current = &pair
 		return c.current, nil
 	}
-	err = fmt.Errorf("the certificate %s with the key %s cannot be used: %w", c.certFile, c.keyFile, err)
+	err = fmt.Errorf("cannot use certificate %s with key %s: %w", c.certFile, c.keyFile, err)
 	if c.current == nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (e *Engine) checkCertHostnames(config *tls.Config) error {
 		if len(pair.Leaf.DNSNames) > 0 {
 			name = pair.Leaf.DNSNames[0]
 		}
-		return fmt.Errorf("the certificate %s is not for %s, by which clients are told to connect: add %s %s://%s:%s", e.o.TLSCert, u.Hostname(), flag, scheme, name, cmp.Or(u.Port(), "PORT"))
+		return fmt.Errorf("certificate %s is not valid for %s, the host that clients connect to; add %s %s://%s:%s", e.o.TLSCert, u.Hostname(), flag, scheme, name, cmp.Or(u.Port(), "PORT"))
 	}
 	if !e.usesExternalNATS() && e.o.NATS == "" {
 		err = check("--nats-url", "tls", e.info.NATS)
@@ -109,7 +109,7 @@ func (o Options) readCustomCA() (string, error) {
 	}
 	pem, err := os.ReadFile(o.TLSCA)
 	if err != nil {
-		return "", fmt.Errorf("the certificates of the CA: %w", err)
+		return "", fmt.Errorf("cannot read the CA certificates: %w", err)
 	}
 	return string(pem), nil
 }

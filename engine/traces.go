@@ -19,7 +19,7 @@ import (
 func (e *Engine) newTracer() *tracing.Tracer {
 	t, err := tracing.New(os.Getenv, e.o.Version, e.o.Log)
 	if err != nil {
-		e.o.Log.Error("no traces are sent", "error", err)
+		e.o.Log.Error("tracing is disabled", "error", err)
 	}
 	return t
 }

@@ -46,7 +46,7 @@ const maxForgePayload = 25 << 20
 func (w *webhookReceiver) Admit(name string, header http.Header) (int64, error) {
 	c, err := w.e.connections.Get(name)
 	if err != nil {
-		return 0, &webhookError{events.CodeNotFound, "there is no connection " + name + "; penstock connect makes one"}
+		return 0, &webhookError{events.CodeNotFound, "connection " + name + " not found; create it with penstock connect"}
 	}
 	switch c.Kind {
 	case connect.Standard:
@@ -90,9 +90,9 @@ func (w *webhookReceiver) verifySignature(c connect.Connection, r api.Webhook) e
 	secret, err := c.Secret(connect.SecretWebhook)
 	if err != nil {
 		if w.allowOncePer("secret "+c.Name, time.Hour) {
-			w.e.o.Log.Error("cannot read the secret of a connection, which receives nothing", "error", err)
+			w.e.o.Log.Error("cannot read the secret of a connection, so its webhooks are rejected", "error", err)
 		}
-		return &webhookError{events.CodeInternal, "the server cannot read the secret of this connection; its log says why"}
+		return &webhookError{events.CodeInternal, "the server cannot read the secret of this connection; see the server's log"}
 	}
 	if why := webhook.Wrong(r.Header, r.Body, secret); why != "" {
 		return w.rejectUnauthenticated(c.Name, why)
@@ -106,7 +106,7 @@ func (w *webhookReceiver) verifySignature(c connect.Connection, r api.Webhook) e
 func (w *webhookReceiver) rejectUnauthenticated(name, why string) error {
 	w.saveStatusThrottled(webhook.Refused(name), why)
 	if w.allowOncePer("refuse "+name, time.Hour) {
-		w.e.o.Log.Warn("refused a webhook; further ones of the next hour are only counted", "connection", name, "reason", why)
+		w.e.o.Log.Warn("rejected a webhook; further rejections in the next hour are only counted", "connection", name, "reason", why)
 	}
 	return &webhookError{codeUnauthenticated, why}
 }
@@ -187,7 +187,7 @@ func (w *webhookReceiver) fetchMissingDetails(ctx context.Context, c connect.Con
 		err = webhook.NewSite(c, client).Complete(ctx, d)
 	}
 	if err != nil && w.allowOncePer("complete "+c.Name, 10*time.Minute) {
-		w.e.o.Log.Warn("could not ask a forge about an event, which lacks paths or a commit now; triggers that read them refuse it", "connection", c.Name, "delivery", d.ID, "error", err)
+		w.e.o.Log.Warn("could not fetch the paths or commit of an event from the Git provider; triggers that read them will reject the event", "connection", c.Name, "delivery", d.ID, "error", err)
 	}
 }
 
@@ -242,7 +242,7 @@ func (e *Engine) runRedelivery(ctx context.Context, c connect.Connection) {
 		}
 		if now.Error != last.Error {
 			if last = now; now.Error != "" {
-				log.Warn("a forge may not deliver all events", "error", now.Error)
+				log.Warn("events from a Git provider may be missing", "error", now.Error)
 			}
 			if err := memory.SaveStatus(ctx, now); err != nil {
 				last = connect.Status{Error: "unknown"}
@@ -278,10 +278,10 @@ func (e *Engine) redeliverFailed(ctx context.Context, c connect.Connection, repo
 	}
 	sent, lost, err := m.Look(ctx, time.Now())
 	if sent > 0 {
-		log.Info("had deliveries sent again that had failed", "repository", repository, "deliveries", sent)
+		log.Info("requested redelivery of failed webhooks", "repository", repository, "deliveries", sent)
 	}
 	if lost > 0 {
-		log.Error("gave up deliveries that failed again and again; the page of the webhook at the forge shows them", "repository", repository, "deliveries", lost)
+		log.Error("gave up on webhook deliveries that failed repeatedly; see the webhook's page at the Git provider", "repository", repository, "deliveries", lost)
 	}
 	return err
 }

@@ -234,7 +234,7 @@ func TestGitHubWebhook_PushStartsMatchingRuns(t *testing.T) {
 			t.Errorf("a wrong signature is answered with %d", status)
 		}
 	}
-	if n := log.count("refused a webhook"); n != 1 {
+	if n := log.count("rejected a webhook"); n != 1 {
 		t.Errorf("it is logged %d times", n)
 	}
 	var list events.Connections

@@ -19,7 +19,7 @@ const (
 // the connection, so that a partial backup does not look complete.
 func (s *server) serveBackup(w http.ResponseWriter, r *http.Request) {
 	if s.o.Backup == nil {
-		newProblem(http.StatusNotFound, events.CodeNotFound, "this server makes no backups").write(w, r)
+		newProblem(http.StatusNotFound, events.CodeNotFound, "this server does not support backups").write(w, r)
 		return
 	}
 	if _, err := s.callService(r.Context(), events.VerbBackup, nil); err != nil { // checks permission and writes the audit log entry

@@ -35,20 +35,20 @@ var typeDocs = func() (all map[string]map[string]string) {
 // defaultDocs describes the fields whose comment would only repeat their name, and
 // the bodies that several routes share.
 var defaultDocs = map[string]string{
-	"ErrorDetail": "One thing that is wrong with a request.", "DecisionBody": "A decision on an approval.", "PauseBody": "A pause of a run, or its end.",
-	"SwitchFlagBody": "Where to switch a flag.", "WordBody": "Something that is said of an approval.", "commit": "Its name.", "field": "Its name.", "id": "Its id.", "instance": "Name of the engine.",
-	"retryable": "Another attempt may succeed.", "source": "Where it comes from.", "text": "The text.", "type": "Its type.",
-	"after": "The next of the answer before.", "at": "When.", "by": "Who.", "comment": "Shown with it.", "connection": "The connection.", "cursor": "The next of the page before.",
-	"definitions": "Each document.", "environment": "Name of the environment.", "flag": "Name of the flag.", "kind": "Its kind.", "labels": "Its labels.", "name": "Its name.",
-	"outcome": "How it ended.", "partition": "Number of the partition.", "pool": "Its pool.", "reason": "Why.", "records": "Each record.", "repository": "Its repository.", "role": "The role.",
-	"run": "Id of the run.", "since": "Since when.", "startedAt": "When it started.", "endedAt": "When it ended.", "state": "Path of the state.", "time": "When.", "title": "One line for people.",
-	"until": "Until when.", "url": "Where it answers.", "user": "Name of the user.", "value": "The value.", "what": "The request.", "worker": "The worker.", "workers": "The live workers.", "workflow": "Name of the workflow.",
+	"ErrorDetail": "One validation error in a request.", "DecisionBody": "A decision on an approval.", "PauseBody": "A request to pause or resume a run.",
+	"SwitchFlagBody": "The environment in which to turn a flag on or off.", "WordBody": "An action on an open approval.", "commit": "The commit hash.", "field": "Name of the field.", "id": "The ID.", "instance": "Name of the engine.",
+	"retryable": "Another attempt may succeed.", "source": "The source.", "text": "The text.", "type": "The type.",
+	"after": "The value of next from the previous response.", "at": "The time.", "by": "The user who did it.", "comment": "An optional comment.", "connection": "The connection.", "cursor": "The value of next from the previous page.",
+	"definitions": "The documents.", "environment": "Name of the environment.", "flag": "Name of the flag.", "kind": "The kind.", "labels": "The labels.", "name": "The name.",
+	"outcome": "The outcome.", "partition": "Number of the partition.", "pool": "The worker pool.", "reason": "The reason.", "records": "The records.", "repository": "The repository.", "role": "The role.",
+	"run": "ID of the run.", "since": "The start time.", "startedAt": "When it started.", "endedAt": "When it ended.", "state": "Path of the state.", "time": "The time.", "title": "A one-line title.",
+	"until": "The end time.", "url": "The URL.", "user": "Name of the user.", "value": "The value.", "what": "The request.", "worker": "The worker.", "workers": "The live workers.", "workflow": "Name of the workflow.",
 }
 
 // periodParamDocs describes the parameters that specify a period.
 var periodParamDocs = map[string]string{
-	"from": "First day, in UTC, or a time with its zone.", "to": "Last day, which is in the period, or a time, which is not.",
-	"since": "How long the period is, or its first day.", "until": "Last day of the period; today where it is missing.",
+	"from": "Start of the period: a date in UTC, or a time with a time zone.", "to": "End of the period: a date (inclusive) or a time (exclusive).",
+	"since": "Length of the period, or its first day.", "until": "Last day of the period. Defaults to today.",
 }
 
 // exampleValues holds examples of parameters and body fields, by name.
@@ -122,7 +122,7 @@ func (o *operation) addParam(name, in string, required bool, s *huma.Schema, def
 		p.Explode = new(false)
 	}
 	if name == "run" {
-		p.Description = "Id of the run, or the beginning of it as long as that fits one run only."
+		p.Description = "ID of the run, or a unique prefix of it."
 	}
 	s.Description = ""
 	s.PrecomputeMessages()
@@ -150,7 +150,7 @@ func (o *operation) fieldSchema(f reflect.StructField, name string) (s *huma.Sch
 	}
 	switch {
 	case name == "waitMs":
-		s.Minimum, s.Maximum, s.Description = new(0.0), new(20.0), "For how many seconds to wait when there is nothing new."
+		s.Minimum, s.Maximum, s.Description = new(0.0), new(20.0), "Seconds to wait if there is nothing new."
 	case name == "limit":
 		s.Minimum, s.Maximum = new(1.0), new(1000.0)
 	case name == "at" && s.Type == huma.TypeInteger:
@@ -215,12 +215,12 @@ func (o *operation) openAPIOperation() *huma.Operation {
 	}
 	op := newOpenAPIOperation(o.schemas, o.ID, o.Path, o.Summary, o.About, o.extraErrorStatuses()...)
 	op.Parameters = slices.Clone(o.params)
-	done := &huma.Response{Description: "Done.", Headers: map[string]*huma.Param{}, Content: map[string]*huma.MediaType{}}
+	done := &huma.Response{Description: "Success.", Headers: map[string]*huma.Param{}, Content: map[string]*huma.MediaType{}}
 	op.Responses[strconv.Itoa(ok)] = done
 	text := &huma.Schema{Type: huma.TypeString}
 	if o.hasIdempotencyKey {
 		op.Parameters = append(op.Parameters, &huma.Param{Name: idempotencyHeader, In: "header", Schema: idempotencyKeySchema,
-			Description: "Chosen by the caller: a request with the same key is the same one. One is made when it is missing."})
+			Description: "A key chosen by the caller. Requests with the same key are carried out once. If it is omitted, the server generates one."})
 		done.Headers[idempotencyHeader] = &huma.Param{Description: "The key of this request.", Schema: text}
 	}
 	if o.startsRun() {
@@ -235,7 +235,7 @@ func (o *operation) openAPIOperation() *huma.Operation {
 		done.Content[svgType] = &huma.MediaType{Schema: text, Example: `<svg xmlns="http://www.w3.org/2000/svg">…</svg>`}
 		return op
 	case events.VerbMeasures:
-		op.Parameters = append(op.Parameters, &huma.Param{Name: "Accept", In: "header", Description: "text/csv for a table.", Schema: text, Example: csvType})
+		op.Parameters = append(op.Parameters, &huma.Param{Name: "Accept", In: "header", Description: "Use text/csv to get CSV.", Schema: text, Example: csvType})
 		done.Content[csvType] = &huma.MediaType{Schema: text, Example: "of,service,stage,environment,week,…"}
 	}
 	done.Content["application/json"] = &huma.MediaType{Schema: o.schemas.Schema(gives, true, ""), Example: example}

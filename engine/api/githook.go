@@ -16,7 +16,7 @@ const maxPushBytes = 4 << 20
 
 // looked is the response to a push webhook.
 type looked struct {
-	Sources int `json:"sources" doc:"How many repositories are being looked at." example:"1"`
+	Sources int `json:"sources" doc:"Number of repositories that are being polled." example:"1"`
 }
 
 // serveGitWebhook polls the repositories of definitions immediately. It checks only
@@ -34,7 +34,7 @@ func (s *server) serveGitWebhook(w http.ResponseWriter, r *http.Request) {
 
 func (s *server) verifyPush(w http.ResponseWriter, r *http.Request) error {
 	if s.o.PushSecret == "" || s.o.Pushed == nil {
-		return newProblem(http.StatusNotFound, events.CodeNotFound, "this server takes no webhook of Git servers: it was started without --webhook-secret")
+		return newProblem(http.StatusNotFound, events.CodeNotFound, "this server does not accept Git webhooks because it was started without --webhook-secret")
 	}
 	body, err := readLimitedBody(w, r, maxPushBytes)
 	if err != nil {

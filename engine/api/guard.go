@@ -82,7 +82,7 @@ func (s *server) middleware() http.Handler {
 		start := time.Now()
 		defer s.finishRequest(rec, r, cmp.Or(route, "none"), start)
 		if strings.HasPrefix(r.URL.Path, "/ofrep/") {
-			newProblem(http.StatusNotFound, events.CodeNotFound, "the base URL of a provider of flags names the environment, such as /flags/production").write(rec, r)
+			newProblem(http.StatusNotFound, events.CodeNotFound, "the base URL of a flag provider must include the environment, such as /flags/production").write(rec, r)
 			return
 		}
 		if s.o.Console != nil && route == "" && !strings.HasPrefix(r.URL.Path, "/v1/") && noRouteProblem(next, r).Status == http.StatusNotFound && s.originCheck.Check(r) == nil {
@@ -113,7 +113,7 @@ func (s *server) finishRequest(w *statusRecorder, r *http.Request, route string,
 		s.o.Log.Error("a request caused a panic in the API", "route", route, "request", requestID(r.Context()), "panic", fmt.Sprint(cause), "stack", string(debug.Stack()))
 		if w.status == 0 {
 			newProblem(http.StatusInternalServerError, events.CodeInternal,
-				"the engine made a mistake; its log has it under request "+requestID(r.Context())).write(w, r)
+				"internal error; see the server's log for request "+requestID(r.Context())).write(w, r)
 			cause = nil
 		}
 	}
@@ -138,7 +138,7 @@ func newOriginCheck(externalURL string) *http.CrossOriginProtection {
 // authorizeRequest returns the problem for which a request is rejected, or nil.
 func (s *server) authorizeRequest(r *http.Request, route string) *problem {
 	if err := s.originCheck.Check(r); err != nil && !isFlagRoute(route) {
-		return newProblem(http.StatusForbidden, events.CodeDenied, "the request comes from a page of another origin: "+err.Error())
+		return newProblem(http.StatusForbidden, events.CodeDenied, "cross-origin request denied: "+err.Error())
 	}
 	if slices.Contains(publicRoutes, route) || route == "GET /metrics" && isLocalRequest(r) {
 		return nil
@@ -153,7 +153,7 @@ func (s *server) authorizeRequest(r *http.Request, route string) *problem {
 	}
 	if !slices.Contains(kinds, who.Kind) {
 		return newProblem(http.StatusForbidden, events.CodeDenied,
-			fmt.Sprintf("%s is a %s, and this takes one of %s", who.Name, who.Kind, strings.Join(kinds, ", ")))
+			fmt.Sprintf("%s has a credential of kind %s, but this route requires one of: %s", who.Name, who.Kind, strings.Join(kinds, ", ")))
 	}
 	return nil
 }
@@ -164,9 +164,9 @@ func (s *server) unauthenticatedProblem(token, route string) *problem {
 	if isFlagRoute(route) {
 		kind = "client"
 	}
-	detail, challenge := "a token is needed: send the header \"Authorization: Bearer TOKEN\"; penstock auth "+kind+" add makes one", `Bearer realm="penstock"`
+	detail, challenge := "a token is required; create one with penstock auth "+kind+" add, and send the header \"Authorization: Bearer TOKEN\"", `Bearer realm="penstock"`
 	if token != "" {
-		detail, challenge = "the token is not known here, or was revoked", challenge+`, error="invalid_token"`
+		detail, challenge = "the token is unknown or was revoked", challenge+`, error="invalid_token"`
 		if s.o.WhyNot != nil {
 			if why := s.o.WhyNot(token); why != nil {
 				detail = why.Error()
@@ -233,9 +233,9 @@ func noRouteProblem(fallback http.Handler, r *http.Request) *problem {
 	fallback.ServeHTTP(rec, r)
 	if rec.status == http.StatusMethodNotAllowed {
 		allow := rec.Header().Get("Allow")
-		return newProblem(http.StatusMethodNotAllowed, events.CodeInvalid, fmt.Sprintf("%s takes %s, not %s", r.URL.Path, allow, r.Method)).withHeader("Allow", allow)
+		return newProblem(http.StatusMethodNotAllowed, events.CodeInvalid, fmt.Sprintf("%s supports %s, not %s", r.URL.Path, allow, r.Method)).withHeader("Allow", allow)
 	}
-	return newProblem(http.StatusNotFound, events.CodeNotFound, fmt.Sprintf("there is nothing at %s; /openapi.json says what there is", r.URL.Path))
+	return newProblem(http.StatusNotFound, events.CodeNotFound, fmt.Sprintf("path %s not found; see /openapi.json for the available routes", r.URL.Path))
 }
 
 // discardWriter is an http.ResponseWriter that drops the response.

@@ -31,13 +31,13 @@ func newMetrics(o Options) *metrics {
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
 		requests: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "penstock_http_request_duration_seconds", Help: "Time to answer HTTP requests; 0 for requests that wait on purpose.",
+			Name: "penstock_http_request_duration_seconds", Help: "Duration of HTTP requests; 0 for streaming and long-polling requests.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30},
 		}, []string{"route", "code"}),
-		openStreams: prometheus.NewGauge(prometheus.GaugeOpts{Name: "penstock_event_streams", Help: "Clients that follow events over HTTP."}),
+		openStreams: prometheus.NewGauge(prometheus.GaugeOpts{Name: "penstock_event_streams", Help: "Number of clients that stream events over HTTP."}),
 		log:         o.Log,
 	}
-	build := prometheus.NewGauge(prometheus.GaugeOpts{Name: "penstock_build_info", Help: "Always 1; the labels have the versions.",
+	build := prometheus.NewGauge(prometheus.GaugeOpts{Name: "penstock_build_info", Help: "Always 1; the labels contain the versions.",
 		ConstLabels: prometheus.Labels{"version": o.Version, "goversion": runtime.Version()}})
 	build.Set(1)
 	m.registry.MustRegister(m.requests, m.openStreams, build, engineCollector{o.Stats},
@@ -62,42 +62,42 @@ func (m *metrics) handler() http.Handler {
 type engineCollector struct{ stats func() Stats }
 
 var (
-	descReady             = prometheus.NewDesc("penstock_ready", "1 if the engine can take work.", nil, nil)
+	descReady             = prometheus.NewDesc("penstock_ready", "1 if the engine can accept work.", nil, nil)
 	descRecords           = prometheus.NewDesc("penstock_records_total", "Records stored by this process.", nil, nil)
-	descRuns              = prometheus.NewDesc("penstock_runs", "Runs that the engine knows, including ended ones.", nil, nil)
-	descWaiting           = prometheus.NewDesc("penstock_runs_waiting", "Runs that wait for people.", nil, nil)
+	descRuns              = prometheus.NewDesc("penstock_runs", "Runs that the engine knows, including finished ones.", nil, nil)
+	descWaiting           = prometheus.NewDesc("penstock_runs_waiting", "Runs that are waiting for users.", nil, nil)
 	descSourceOK          = prometheus.NewDesc("penstock_definition_source_reachable", "1 if the source of definitions can be read.", []string{"source"}, nil)
-	descSourceProblems    = prometheus.NewDesc("penstock_definition_source_problems", "Problems that keep definitions out of force.", []string{"source"}, nil)
-	descSourceDiffers     = prometheus.NewDesc("penstock_definition_source_differs", "1 if the folder on this host differs from the definitions in force.", []string{"source"}, nil)
-	descFrozen            = prometheus.NewDesc("penstock_stream_frozen", "1 for a stream that takes no writes; other streams have no line.", []string{"stream"}, nil)
-	descEngines           = prometheus.NewDesc("penstock_engines", "Live engines, as this one sees them.", nil, nil)
-	descPartitions        = prometheus.NewDesc("penstock_partitions", "Partitions that this engine holds.", nil, nil)
+	descSourceProblems    = prometheus.NewDesc("penstock_definition_source_problems", "Problems that prevent definitions from being applied.", []string{"source"}, nil)
+	descSourceDiffers     = prometheus.NewDesc("penstock_definition_source_differs", "1 if the directory on this host differs from the active definitions.", []string{"source"}, nil)
+	descFrozen            = prometheus.NewDesc("penstock_stream_frozen", "1 for a stream that is not accepting writes. Other streams have no series.", []string{"stream"}, nil)
+	descEngines           = prometheus.NewDesc("penstock_engines", "Live engines, as seen by this engine.", nil, nil)
+	descPartitions        = prometheus.NewDesc("penstock_partitions", "Partitions that this engine owns.", nil, nil)
 	descPartitionsStopped = prometheus.NewDesc("penstock_partitions_stopped", "Stopped partitions of this engine.", nil, nil)
-	descReplayMismatches  = prometheus.NewDesc("penstock_partitions_differ", "Partitions of this engine with a decision that differs when it is repeated.", nil, nil)
-	descClockHeld         = prometheus.NewDesc("penstock_clock_held", "1 while timers wait because a clock has stepped.", nil, nil)
-	descWorkers           = prometheus.NewDesc("penstock_workers", "Live workers by kind of task; a kind that nobody serves has no line.", []string{"kind"}, nil)
+	descReplayMismatches  = prometheus.NewDesc("penstock_partitions_differ", "Partitions of this engine with a decision that replays to a different result.", nil, nil)
+	descClockHeld         = prometheus.NewDesc("penstock_clock_held", "1 while timers are suspended because a clock jumped.", nil, nil)
+	descWorkers           = prometheus.NewDesc("penstock_workers", "Live workers by task kind. Kinds without workers have no series.", []string{"kind"}, nil)
 )
 
 // Metrics for alerts. See deployments/prometheus-rules.yml.
 var (
-	descDegraded            = prometheus.NewDesc("penstock_degraded", "1 for each part of a ready engine that does not work: partitions, record, timers, store, definitions, environments, connections.", []string{"what"}, nil)
+	descDegraded            = prometheus.NewDesc("penstock_degraded", "1 for each failing component of a ready engine: partitions, record, timers, store, definitions, environments, connections.", []string{"what"}, nil)
 	descStore               = prometheus.NewDesc("penstock_store_bytes", "Bytes stored in all streams.", nil, nil)
-	descStoreMax            = prometheus.NewDesc("penstock_store_max_bytes", "Bytes that may be stored.", nil, nil)
+	descStoreMax            = prometheus.NewDesc("penstock_store_max_bytes", "Storage limit in bytes.", nil, nil)
 	descStream              = prometheus.NewDesc("penstock_stream_bytes", "Bytes stored in a stream; artifacts are in OBJ_PENSTOCK_ARTIFACTS.", []string{"stream"}, nil)
-	descStreamMax           = prometheus.NewDesc("penstock_stream_max_bytes", "Bytes at which a stream refuses writes. Streams that drop their oldest data have no line.", []string{"stream"}, nil)
+	descStreamMax           = prometheus.NewDesc("penstock_stream_max_bytes", "Size in bytes at which a stream rejects writes. Streams that drop their oldest data have no series.", []string{"stream"}, nil)
 	descDisk                = prometheus.NewDesc("penstock_disk_free_bytes", "Free bytes on the embedded server's disk.", nil, nil)
-	descStuckEnvironments   = prometheus.NewDesc("penstock_environments_stuck", "Environments locked by a run that has ended.", nil, nil)
-	descKindWorkers         = prometheus.NewDesc("penstock_kind_workers", "Live workers for each kind of task that workflows in force have; 0 if nobody serves it.", []string{"kind"}, nil)
-	descRunsEnded           = prometheus.NewDesc("penstock_runs_ended_total", "Runs ended by this process.", []string{"outcome"}, nil)
+	descStuckEnvironments   = prometheus.NewDesc("penstock_environments_stuck", "Environments locked by a finished run.", nil, nil)
+	descKindWorkers         = prometheus.NewDesc("penstock_kind_workers", "Live workers for each task kind that the active workflows use; 0 if there are none.", []string{"kind"}, nil)
+	descRunsEnded           = prometheus.NewDesc("penstock_runs_ended_total", "Runs finished by this process.", []string{"outcome"}, nil)
 	descUndelivered         = prometheus.NewDesc("penstock_notifications_failed_total", "Notifications that this process could not deliver.", nil, nil)
-	descExpiringCredentials = prometheus.NewDesc("penstock_credentials_ending", "Credentials that end soon.", []string{"kind"}, nil)
-	descLateReviews         = prometheus.NewDesc("penstock_reviews_late", "Runs with broken glass that were not reviewed within reviewWithin.", nil, nil)
-	descOldestWaitingRun    = prometheus.NewDesc("penstock_runs_waiting_oldest_seconds", "Time since the start of the oldest run that waits for people, or 0.", nil, nil)
-	descQueued              = prometheus.NewDesc("penstock_tasks_queued", "Tasks that wait for a worker, in partitions of this engine. Workers of their kind are none, busy or free.", []string{"kind", "workers"}, nil)
-	descOldestQueuedTask    = prometheus.NewDesc("penstock_tasks_queued_oldest_seconds", "How long the oldest task that waits for a worker has waited.", []string{"kind", "workers"}, nil)
-	descOldestApproval      = prometheus.NewDesc("penstock_approvals_oldest_seconds", "How long the oldest open approval has waited, in partitions of this engine, or 0.", nil, nil)
-	descBlocked             = prometheus.NewDesc("penstock_runs_held", "Runs with a condition that cannot be evaluated, in partitions of this engine. They wait until somebody changes something.", nil, nil)
-	descStoreFull           = prometheus.NewDesc("penstock_store_full", "1 if the store is full and refuses what is new.", nil, nil)
+	descExpiringCredentials = prometheus.NewDesc("penstock_credentials_ending", "Credentials that expire soon.", []string{"kind"}, nil)
+	descLateReviews         = prometheus.NewDesc("penstock_reviews_late", "Runs with an emergency override that was not reviewed within reviewWithin.", nil, nil)
+	descOldestWaitingRun    = prometheus.NewDesc("penstock_runs_waiting_oldest_seconds", "Age of the oldest run that is waiting for users, or 0.", nil, nil)
+	descQueued              = prometheus.NewDesc("penstock_tasks_queued", "Queued tasks in this engine's partitions. The workers label is none, busy or free.", []string{"kind", "workers"}, nil)
+	descOldestQueuedTask    = prometheus.NewDesc("penstock_tasks_queued_oldest_seconds", "Age of the oldest queued task.", []string{"kind", "workers"}, nil)
+	descOldestApproval      = prometheus.NewDesc("penstock_approvals_oldest_seconds", "Age of the oldest open approval in this engine's partitions, or 0.", nil, nil)
+	descBlocked             = prometheus.NewDesc("penstock_runs_held", "Runs in this engine's partitions that are blocked by a condition that cannot be evaluated, until a user intervenes.", nil, nil)
+	descStoreFull           = prometheus.NewDesc("penstock_store_full", "1 if the store is full and rejects new data.", nil, nil)
 )
 
 // collectWaitMetrics reports what runs are waiting for.

@@ -56,17 +56,17 @@ const (
 // evaluation failed.
 type flagValue struct {
 	Key          string          `json:"key,omitempty" doc:"Name of the flag." example:"new-checkout"`
-	Value        json.RawMessage `json:"value,omitempty" doc:"What the user gets." example:"true"`
-	Variant      string          `json:"variant,omitempty" doc:"Its name." example:"on"`
-	Reason       string          `json:"reason,omitempty" enum:"STATIC,TARGETING_MATCH,SPLIT" doc:"Why: everybody gets it, a rule of the targeting holds, or the share decides." example:"SPLIT"`
-	ErrorCode    string          `json:"errorCode,omitempty" enum:"FLAG_NOT_FOUND,TARGETING_KEY_MISSING,INVALID_CONTEXT,PARSE_ERROR,GENERAL" doc:"Why there is no value; the program then goes on with its own."`
-	ErrorDetails string          `json:"errorDetails,omitempty" doc:"The same for people."`
+	Value        json.RawMessage `json:"value,omitempty" doc:"The value for this user." example:"true"`
+	Variant      string          `json:"variant,omitempty" doc:"Name of the variant." example:"on"`
+	Reason       string          `json:"reason,omitempty" enum:"STATIC,TARGETING_MATCH,SPLIT" doc:"Why this variant was chosen: all users get it, a targeting rule matched, or the rollout percentage decided." example:"SPLIT"`
+	ErrorCode    string          `json:"errorCode,omitempty" enum:"FLAG_NOT_FOUND,TARGETING_KEY_MISSING,INVALID_CONTEXT,PARSE_ERROR,GENERAL" doc:"Why the evaluation failed. The application then uses its own default."`
+	ErrorDetails string          `json:"errorDetails,omitempty" doc:"A readable description of the error."`
 }
 
 // flagValues is the result of evaluating all flags for a user.
 type flagValues struct {
 	Flags        []flagValue   `json:"flags" doc:"All flags of the environment."`
-	EventStreams []eventStream `json:"eventStreams,omitempty" doc:"Where a program is told when to ask again."`
+	EventStreams []eventStream `json:"eventStreams,omitempty" doc:"Streams that notify the application when to evaluate again."`
 }
 
 // allowAnyOrigin sets CORS headers that allow every origin. This is safe because
@@ -132,11 +132,11 @@ func (s *server) withEvaluationSlot(w http.ResponseWriter, r *http.Request, do f
 	name, who := r.PathValue("environment"), callerFromContext(r.Context())
 	set := s.o.Flags.In(name)
 	if set == nil {
-		writeFlagValue(w, http.StatusNotFound, flagValue{Key: r.PathValue("key"), ErrorCode: flags.NotFound, ErrorDetails: fmt.Sprintf("there is no environment %q", name)})
+		writeFlagValue(w, http.StatusNotFound, flagValue{Key: r.PathValue("key"), ErrorCode: flags.NotFound, ErrorDetails: fmt.Sprintf("environment %q not found", name)})
 		return
 	}
 	if !set.Fits(who.environments) {
-		newProblem(http.StatusForbidden, events.CodeDenied, fmt.Sprintf("%s reads the flags of %s, and not those of %s", who.Name, strings.Join(who.environments, ", "), name)).write(w, r)
+		newProblem(http.StatusForbidden, events.CodeDenied, fmt.Sprintf("%s may read only the flags of %s, not those of %s", who.Name, strings.Join(who.environments, ", "), name)).write(w, r)
 		return
 	}
 	user, e := readFlagUser(w, r)
@@ -153,7 +153,7 @@ func (s *server) withEvaluationSlot(w http.ResponseWriter, r *http.Request, do f
 		select {
 		case s.evaluationSlots <- struct{}{}:
 		case <-turn.C:
-			newProblem(http.StatusTooManyRequests, codeBusy, "the engine evaluates as many flags as it can").withRetryAfter(retryAfterBusy).write(w, r)
+			newProblem(http.StatusTooManyRequests, codeBusy, "too many concurrent flag evaluations").withRetryAfter(retryAfterBusy).write(w, r)
 			return
 		case <-r.Context().Done():
 			return
@@ -173,7 +173,7 @@ func readFlagUser(w http.ResponseWriter, r *http.Request) (u flags.User, _ *flag
 	http.NewResponseController(w).SetReadDeadline(time.Now().Add(readTimeout)) // if unsupported, the server's timeouts apply
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxContextBytes))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		return u, &flagValue{ErrorCode: ofrepInvalidContext, ErrorDetails: fmt.Sprintf("the context has more than %d bytes", maxContextBytes)}
+		return u, &flagValue{ErrorCode: ofrepInvalidContext, ErrorDetails: fmt.Sprintf("the context is larger than %d bytes", maxContextBytes)}
 	}
 	var req struct {
 		Context map[string]any `json:"context"`
@@ -182,7 +182,7 @@ func readFlagUser(w http.ResponseWriter, r *http.Request) (u flags.User, _ *flag
 		err = events.DecodeJSON(body, &req)
 	}
 	if err != nil {
-		return u, &flagValue{ErrorCode: ofrepParseError, ErrorDetails: fmt.Sprintf(`the request is not {"context": {…}}: %v`, err)}
+		return u, &flagValue{ErrorCode: ofrepParseError, ErrorDetails: fmt.Sprintf(`the request must have the form {"context": {…}}: %v`, err)}
 	}
 	u.Now, u.Context = time.Now().UTC(), map[string]any{}
 	if req.Context != nil {
@@ -190,7 +190,7 @@ func readFlagUser(w http.ResponseWriter, r *http.Request) (u flags.User, _ *flag
 	}
 	key, is := u.Context["targetingKey"]
 	if u.Key, _ = key.(string); is && key != nil && u.Key == "" && key != "" {
-		return u, &flagValue{ErrorCode: ofrepInvalidContext, ErrorDetails: fmt.Sprintf("targetingKey is a text, not %v", key)}
+		return u, &flagValue{ErrorCode: ofrepInvalidContext, ErrorDetails: fmt.Sprintf("targetingKey must be a string, not %v", key)}
 	}
 	return u, nil
 }
@@ -218,9 +218,9 @@ func isFlagRoute(route string) bool {
 func flagOperations(schemas huma.Registry) []*huma.Operation {
 	return []*huma.Operation{
 		ofrepOperation(schemas, "evaluate-flag", flagRoute, "Evaluate a feature flag (OFREP)",
-			"What a user gets of a flag, as the OpenFeature Remote Evaluation Protocol has it. It takes the token of a client.", reflect.TypeFor[flagValue](), exampleFlagValue),
+			"Evaluates a flag for a user with the OpenFeature Remote Evaluation Protocol. Requires a client token.", reflect.TypeFor[flagValue](), exampleFlagValue),
 		ofrepOperation(schemas, "evaluate-flags", flagsRoute, "Evaluate all feature flags (OFREP)",
-			"What a user gets of all flags of the environment. With If-None-Match and the ETag of an earlier answer, 304 says that nothing has changed.", reflect.TypeFor[flagValues](), object{"flags": []any{exampleFlagValue}}),
+			"Evaluates all flags of the environment for a user. If If-None-Match has the ETag of an earlier response and nothing has changed, the status is 304.", reflect.TypeFor[flagValues](), object{"flags": []any{exampleFlagValue}}),
 		flagChangesOperation(schemas),
 	}
 }
@@ -240,8 +240,8 @@ func ofrepOperation(schemas huma.Registry, id, route, summary, description strin
 	}
 	op.RequestBody = &huma.RequestBody{Required: true, Description: "At most 64 KiB.", Content: map[string]*huma.MediaType{"application/json": {
 		Schema: schemas.Schema(reflect.TypeFor[evaluationBody](), true, "EvaluationBody"), Example: object{"context": object{"targetingKey": "user-42", "plan": "beta"}}}}}
-	op.Responses["200"] = &huma.Response{Description: "What the user gets.", Content: map[string]*huma.MediaType{"application/json": {Schema: schemas.Schema(responseType, true, ""), Example: example}}}
-	failed := &huma.Response{Description: "Why there is no value.", Content: map[string]*huma.MediaType{"application/json": {Schema: schemas.Schema(reflect.TypeFor[flagValue](), true, "")}}}
+	op.Responses["200"] = &huma.Response{Description: "The result of the evaluation.", Content: map[string]*huma.MediaType{"application/json": {Schema: schemas.Schema(responseType, true, ""), Example: example}}}
+	failed := &huma.Response{Description: "The evaluation failed.", Content: map[string]*huma.MediaType{"application/json": {Schema: schemas.Schema(reflect.TypeFor[flagValue](), true, "")}}}
 	op.Responses["400"], op.Responses["404"] = failed, failed
 	return op
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// changesRoute streams a notification whenever flags change. Web pages evaluate all
+// flagChangesRoute streams a notification whenever flags change. Web pages evaluate all
 // flags once, and would otherwise not see a change until the next page load.
 // Browsers send no token to this route, so its URL contains a ticket that is valid
 // for nothing else.
@@ -34,12 +34,12 @@ type Tickets interface {
 // eventStream is an OFREP stream that notifies an application of flag changes.
 type eventStream struct {
 	Type     string         `json:"type" doc:"Server-sent events." example:"sse"`
-	Endpoint streamEndpoint `json:"endpoint" doc:"Where."`
+	Endpoint streamEndpoint `json:"endpoint" doc:"Address of the stream."`
 }
 
 // streamEndpoint is the address of a stream.
 type streamEndpoint struct {
-	RequestURI string `json:"requestUri" doc:"Path and query, at the server that was asked."`
+	RequestURI string `json:"requestUri" doc:"Path and query, relative to this server."`
 }
 
 func (s *server) flagEventStreams(who caller, environment string) []eventStream {
@@ -65,14 +65,14 @@ func (s *server) streamFlagChanges(w http.ResponseWriter, r *http.Request) {
 	}
 	set := currentFlags()
 	if set == nil {
-		newProblem(http.StatusUnauthorized, codeUnauthenticated, "this ticket tells of no changes in "+name+"; an answer with all flags has a new one").write(w, r)
+		newProblem(http.StatusUnauthorized, codeUnauthenticated, "this ticket is not valid for "+name+"; evaluate all flags to get a new one").write(w, r)
 		return
 	}
 	select {
 	case s.flagStreamSlots <- struct{}{}:
 		defer func() { <-s.flagStreamSlots }()
 	default:
-		newProblem(http.StatusServiceUnavailable, codeBusy, fmt.Sprintf("%d pages are told of changes already", maxFlagStreams)).withRetryAfter(retryAfterFull).write(w, r)
+		newProblem(http.StatusServiceUnavailable, codeBusy, fmt.Sprintf("too many clients are subscribed to flag changes (limit %d)", maxFlagStreams)).withRetryAfter(retryAfterFull).write(w, r)
 		return
 	}
 	h := w.Header()
@@ -106,13 +106,13 @@ func (s *server) streamFlagChanges(w http.ResponseWriter, r *http.Request) {
 
 // flagChangesOperation returns the OpenAPI description of flagChangesRoute.
 func flagChangesOperation(schemas huma.Registry) *huma.Operation {
-	op := newOpenAPIOperation(schemas, "watch-flags", flagChangesRoute, "Tell when to evaluate feature flags again (OFREP)",
-		"Server-sent events of the protocol: refetchEvaluation says that flags of the environment have changed. The address stands in the answer with all flags, with a ticket in place of a token.")
+	op := newOpenAPIOperation(schemas, "watch-flags", flagChangesRoute, "Stream feature flag changes (OFREP)",
+		"Streams OFREP server-sent events. refetchEvaluation means that flags in the environment have changed. The response that evaluates all flags contains this URL, with a ticket instead of a token.")
 	delete(op.Responses, "422")
 	op.Security = []map[string][]string{{}}
 	op.Parameters = []*huma.Param{
 		{Name: "environment", In: "path", Required: true, Description: "Name of the environment.", Schema: &huma.Schema{Type: "string"}, Example: "production"},
-		{Name: "ticket", In: "query", Required: true, Description: "From the answer with all flags.", Schema: &huma.Schema{Type: "string"}, Example: "2c26b46b68ffc68ff99b453c1d304134.web"}}
+		{Name: "ticket", In: "query", Required: true, Description: "The ticket from the response that evaluates all flags.", Schema: &huma.Schema{Type: "string"}, Example: "2c26b46b68ffc68ff99b453c1d304134.web"}}
 	op.Responses["200"] = &huma.Response{Description: "The stream.", Content: map[string]*huma.MediaType{"text/event-stream": {Schema: &huma.Schema{Type: "string"},
 		Example: "data: {\"type\":\"refetchEvaluation\"}"}}}
 	return op
@@ -120,5 +120,5 @@ func flagChangesOperation(schemas huma.Registry) *huma.Operation {
 
 // evaluationBody identifies the user for whom flags are evaluated.
 type evaluationBody struct {
-	Context map[string]any `json:"context" doc:"What the program says of the user. By targetingKey users are told apart."`
+	Context map[string]any `json:"context" doc:"Attributes of the user. targetingKey identifies the user."`
 }

@@ -58,8 +58,8 @@ const reportPageTimeout = 10 * time.Second
 
 // outcome is the response to a successful command.
 type outcome struct {
-	Status string `json:"status" enum:"applied,already" doc:"Whether it was recorded now, or had been before." example:"applied"`
-	Record int64  `json:"record" doc:"Number of the run's record that holds it." example:"14"`
+	Status string `json:"status" enum:"applied,already" doc:"Whether the command was recorded by this request or by an earlier one." example:"applied"`
+	Record int64  `json:"record" doc:"Number of the run's record that contains the command." example:"14"`
 }
 
 // callService calls the service on behalf of the caller in ctx. Errors are of type
@@ -224,14 +224,14 @@ func (o *operation) readBody(w http.ResponseWriter, r *http.Request, req map[str
 	}
 	needed := len(o.body.Required) > 0
 	if len(p) == 0 && needed {
-		return badRequestf("the request has no body")
+		return badRequestf("a request body is required")
 	}
 	if len(p) == 0 {
 		return nil
 	}
 	if kind := r.Header.Get("Content-Type"); kind != "" {
 		if media, _, err := mime.ParseMediaType(kind); err != nil || media != "application/json" && !strings.HasSuffix(media, "+json") {
-			return newProblem(http.StatusUnsupportedMediaType, events.CodeInvalid, kind+" is not read here: send application/json")
+			return newProblem(http.StatusUnsupportedMediaType, events.CodeInvalid, "unsupported media type "+kind+"; send application/json")
 		}
 	}
 	var body any
@@ -297,13 +297,13 @@ func readLimitedBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byt
 		return nil, bodyTooLarge(limit)
 	}
 	if err != nil {
-		return nil, badRequestf("the body was not read to its end: %v", err)
+		return nil, badRequestf("cannot read the request body: %v", err)
 	}
 	return p, nil
 }
 
 func bodyTooLarge(limit int64) error {
-	return newProblem(http.StatusRequestEntityTooLarge, events.CodeInvalid, fmt.Sprintf("the body has more than %d bytes", limit)).withHeader("Connection", "close")
+	return newProblem(http.StatusRequestEntityTooLarge, events.CodeInvalid, fmt.Sprintf("the body is larger than %d bytes", limit)).withHeader("Connection", "close")
 }
 
 // resultRenderers converts the results of some verbs to their HTTP representation.
@@ -322,7 +322,7 @@ func renderApplyResult(_ http.Header, _ string, result []byte) ([]byte, error) {
 	if len(service.Serious(&applied)) == 0 {
 		return result, nil
 	}
-	bad := newProblem(http.StatusUnprocessableEntity, events.CodeInvalid, cmp.Or(applied.Text, "not all definitions are valid"))
+	bad := newProblem(http.StatusUnprocessableEntity, events.CodeInvalid, cmp.Or(applied.Text, "some definitions are invalid"))
 	bad.Applied = &applied
 	return nil, bad
 }

@@ -14,9 +14,9 @@ var problemPage = template.Must(template.New("").Parse(`<!doctype html>
 <title>Penstock: {{.Title}}</title>
 <body>
 <h1>This is the HTTP API of a Penstock server</h1>
-<p>It is for programs. It says of this address: {{.Detail}}.</p>
-<p>People use the command line: <code>penstock status</code> shows the server, <code>penstock runs</code> the runs, <code>penstock why RUN</code> what a run waits for.</p>
-<p><a href="/openapi.json">The description of the API</a> · request {{.RequestID}}</p>
+<p>It is meant for programs. The request failed: {{.Detail}}.</p>
+<p>Use the command line instead: <code>penstock status</code> shows the server, <code>penstock runs</code> lists runs, and <code>penstock why RUN</code> explains what a run is waiting for.</p>
+<p><a href="/openapi.json">OpenAPI description</a> · request {{.RequestID}}</p>
 `))
 
 // isBrowserRequest reports whether a request asks for an HTML page.

@@ -50,10 +50,10 @@ func formatEngines(engines []events.EngineInfo) string {
 			fmt.Fprintf(&b, "engine %s: %s\n", e.Instance, line)
 		}
 		for _, p := range e.Differ {
-			fmt.Fprintf(&b, "engine %s: partition %d goes on, but a decision comes out otherwise when it is made again: %s\n", e.Instance, p.Partition, p.Reason)
+			fmt.Fprintf(&b, "engine %s: partition %d is running, but a decision replays to a different result: %s\n", e.Instance, p.Partition, p.Reason)
 		}
 		if e.Clock != "" {
-			fmt.Fprintf(&b, "engine %s: timers are held: %s\n", e.Instance, e.Clock)
+			fmt.Fprintf(&b, "engine %s: timers are suspended: %s\n", e.Instance, e.Clock)
 		}
 	}
 	return b.String()

@@ -18,16 +18,16 @@ import (
 // problem is an RFC 9457 error response. Programs should use Code, which is stable;
 // Detail is for humans.
 type problem struct {
-	Type      string              `json:"type" doc:"Always about:blank: status and code say which problem it is." example:"about:blank"`
-	Title     string              `json:"title" doc:"The status in words." example:"Conflict"`
+	Type      string              `json:"type" doc:"Always about:blank. Use status and code to identify the problem." example:"about:blank"`
+	Title     string              `json:"title" doc:"The HTTP status text." example:"Conflict"`
 	Status    int                 `json:"status" doc:"The HTTP status." example:"409"`
-	Detail    string              `json:"detail" doc:"What happened and what to do, for people." example:"the run has finished"`
-	Code      string              `json:"code" doc:"Stable name of the problem, for programs." enum:"invalid,not_found,conflict,denied,full,stopped,internal,busy,unauthenticated" example:"conflict"`
-	RequestID string              `json:"requestId" doc:"The X-Request-Id of the request; the engine's log has it." example:"01976b3e-9d1c-7000-8000-4f6a51f0a9c2"`
-	Record    int64               `json:"record,omitempty" doc:"Number of the run's record that holds the refusal, when it was recorded." example:"14"`
-	Errors    []*huma.ErrorDetail `json:"errors,omitempty" doc:"Everything that is wrong with the request, one by one."`
-	Secrets   []string            `json:"secrets,omitempty" doc:"Secret inputs that the request lacks: repeat it with them." example:"[\"password\"]"`
-	Applied   *events.Applied     `json:"applied,omitempty" doc:"Of POST /v1/definitions: what came of each document. Documents without a problem are in force."`
+	Detail    string              `json:"detail" doc:"A readable description of what happened and what to do." example:"the run has finished"`
+	Code      string              `json:"code" doc:"A stable, machine-readable error code." enum:"invalid,not_found,conflict,denied,full,stopped,internal,busy,unauthenticated" example:"conflict"`
+	RequestID string              `json:"requestId" doc:"The X-Request-Id of the request, which also appears in the server's log." example:"01976b3e-9d1c-7000-8000-4f6a51f0a9c2"`
+	Record    int64               `json:"record,omitempty" doc:"Number of the run's record that contains the rejection, if it was recorded." example:"14"`
+	Errors    []*huma.ErrorDetail `json:"errors,omitempty" doc:"The individual validation errors."`
+	Secrets   []string            `json:"secrets,omitempty" doc:"Missing secret inputs. Send the request again with them." example:"[\"password\"]"`
+	Applied   *events.Applied     `json:"applied,omitempty" doc:"For POST /v1/definitions, the result for each document. Valid documents were applied."`
 
 	header http.Header // additional response headers
 }
@@ -79,15 +79,15 @@ var errorCodes = map[string]struct {
 	status      int
 	description string
 }{
-	events.CodeInvalid:  {http.StatusUnprocessableEntity, "the request is not valid; `errors` has every place. Malformed requests get 400, 405, 413 or 415"},
-	codeUnauthenticated: {http.StatusUnauthorized, "the token is missing, unknown, revoked or has ended; `detail` says what to do"},
-	events.CodeDenied:   {http.StatusForbidden, "not allowed. `record` has the number of a recorded refusal"},
-	events.CodeNotFound: {http.StatusNotFound, "no such run, workflow or state"},
-	events.CodeConflict: {http.StatusConflict, "already ended or decided, or changed since it was shown"},
-	events.CodeInternal: {http.StatusInternalServerError, "the log has the error under this `requestId`"},
-	codeBusy:            {http.StatusServiceUnavailable, "nothing was recorded; repeat after `Retry-After` with the same key"},
-	events.CodeStopped:  {http.StatusServiceUnavailable, "the records of the run's partition are damaged; an administrator must look"},
-	events.CodeFull:     {http.StatusInsufficientStorage, "the store is full; reading works"},
+	events.CodeInvalid:  {http.StatusUnprocessableEntity, "the request is invalid; `errors` lists each problem. Malformed requests get 400, 405, 413 or 415"},
+	codeUnauthenticated: {http.StatusUnauthorized, "the token is missing, unknown, revoked or expired; `detail` says what to do"},
+	events.CodeDenied:   {http.StatusForbidden, "permission denied. If the denial was recorded, `record` has its number"},
+	events.CodeNotFound: {http.StatusNotFound, "the run, workflow or state was not found"},
+	events.CodeConflict: {http.StatusConflict, "already finished or decided, or changed since it was shown"},
+	events.CodeInternal: {http.StatusInternalServerError, "the server's log has the error under this `requestId`"},
+	codeBusy:            {http.StatusServiceUnavailable, "nothing was recorded; retry after `Retry-After` with the same key"},
+	events.CodeStopped:  {http.StatusServiceUnavailable, "the records of the run's partition are damaged; contact an administrator"},
+	events.CodeFull:     {http.StatusInsufficientStorage, "the store is full; reads still work"},
 }
 
 // StatusOf returns the HTTP status for a rejected or failed request.
@@ -115,18 +115,18 @@ func (s *server) problemFromAnswer(ctx context.Context, verb string, a events.An
 	case events.StatusApplied, events.StatusAlready:
 		return nil
 	case events.StatusBusy:
-		p = newProblem(http.StatusServiceUnavailable, codeBusy, cmp.Or(a.Reason, "the engine is busy; repeat the request with the same Idempotency-Key"))
+		p = newProblem(http.StatusServiceUnavailable, codeBusy, cmp.Or(a.Reason, "the engine is busy; retry with the same Idempotency-Key"))
 		return p.withRetryAfter(max(retryAfterBusy, int((a.RetryAfter+999)/1000)))
 	case events.StatusStale:
-		p = newProblem(http.StatusConflict, events.CodeConflict, cmp.Or(a.Reason, "the request is about something that is no longer current"))
+		p = newProblem(http.StatusConflict, events.CodeConflict, cmp.Or(a.Reason, "the request refers to something that has since changed"))
 	case events.StatusRefused:
 		p = problemForCode(cmp.Or(a.Code, events.CodeConflict), a.Reason)
 	default:
 		p = problemForCode(a.Code, a.Reason)
 	}
 	if p.Status == http.StatusInternalServerError {
-		s.o.Log.Error("could not answer a request", "verb", verb, "reason", a.Reason, "request", requestID(ctx))
-		p.Detail = "the engine could not answer; its log says why, under request " + requestID(ctx)
+		s.o.Log.Error("a request failed", "verb", verb, "reason", a.Reason, "request", requestID(ctx))
+		p.Detail = "internal error; see the server's log for request " + requestID(ctx)
 	}
 	p.Record = a.Record
 	var needed events.SecretsNeeded
@@ -159,6 +159,6 @@ func validationProblem(status int, errs []error) *problem {
 			all = append(all, e.Location+": "+e.Message)
 		}
 	}
-	p.Detail = "the request is not valid: " + strings.Join(all, "; ")
+	p.Detail = "invalid request: " + strings.Join(all, "; ")
 	return p
 }

@@ -69,24 +69,24 @@ func (s *server) streamEvents(w http.ResponseWriter, r *http.Request) {
 func (s *server) parseStreamQuery(r *http.Request) (q events.ReadEvents, err error) {
 	params, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return q, badRequestf("the query of the URL: %v", err)
+		return q, badRequestf("invalid query string: %v", err)
 	}
 	for name, values := range params {
 		switch name {
 		case "run", "after", "form":
 			if len(values) > 1 {
-				return q, badRequestf("query parameter %s: it may be given once", name)
+				return q, badRequestf("query parameter %s may be given only once", name)
 			}
 		case "types":
 			for _, v := range values {
 				q.Types = append(q.Types, strings.FieldsFunc(v, func(r rune) bool { return r == ',' })...)
 			}
 		default:
-			return q, badRequestf("query parameter %s: there is none of this name; there are run, types, after and form", name)
+			return q, badRequestf("unknown query parameter %s; use run, types, after or form", name)
 		}
 	}
 	if form := params.Get("form"); form != "" && form != formCDEvents {
-		return q, badRequestf("query parameter form: %q is not known; there is %s", form, formCDEvents)
+		return q, badRequestf("unknown value %q for query parameter form; use %s", form, formCDEvents)
 	}
 	q.Limit = pageSize
 	cursor := params.Get("after")
@@ -95,7 +95,7 @@ func (s *server) parseStreamQuery(r *http.Request) (q events.ReadEvents, err err
 	}
 	if q.End = cursor == ""; !q.End {
 		if q.After, err = strconv.ParseUint(cursor, 10, 64); err != nil {
-			return q, badRequestf("cursor %q: it is the id of an event of this stream, or 0 for the oldest one that is stored", cursor)
+			return q, badRequestf("invalid cursor %q; use the id of an event from this stream, or 0 for the oldest stored event", cursor)
 		}
 	}
 	if run := params.Get("run"); run != "" {

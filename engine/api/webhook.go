@@ -23,7 +23,7 @@ const (
 
 // accepted is the number of events that were stored.
 type accepted struct {
-	Accepted int `json:"accepted" doc:"How many events are stored, on disk unless the server was told otherwise." example:"1"`
+	Accepted int `json:"accepted" doc:"Number of events that were stored. By default, they are on disk." example:"1"`
 }
 
 // receiveEvents accepts one CloudEvent in structured or binary mode, or a batch. It
@@ -39,7 +39,7 @@ func (s *server) receiveEvents(w http.ResponseWriter, r *http.Request) {
 	for i, ev := range list {
 		if err := s.storeEvent(r, ev); err != nil {
 			if p, ok := errors.AsType[*problem](err); ok && len(list) > 1 {
-				p.Detail = fmt.Sprintf("%d of %d events are stored, then: %s", i, len(list), p.Detail)
+				p.Detail = fmt.Sprintf("stored %d of %d events before an error: %s", i, len(list), p.Detail)
 			}
 			writeError(w, r, err)
 			return
@@ -76,7 +76,7 @@ func badRequestf(format string, args ...any) error {
 
 func eventTooLargef(format string, args ...any) error {
 	return newProblem(http.StatusRequestEntityTooLarge, events.CodeInvalid,
-		fmt.Sprintf(format, args...)+"; put large content elsewhere and its URL into the event").withHeader("Connection", "close")
+		fmt.Sprintf(format, args...)+"; store large content elsewhere and put its URL in the event").withHeader("Connection", "close")
 }
 
 // readEvents reads the events of a request and checks that each is valid, within the
@@ -84,7 +84,7 @@ func eventTooLargef(format string, args ...any) error {
 func readEvents(w http.ResponseWriter, r *http.Request) ([]*events.Event, error) {
 	media, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	if err != nil && r.Header.Get("Content-Type") != "" {
-		return nil, badRequestf("header Content-Type: %v", err)
+		return nil, badRequestf("invalid Content-Type header: %v", err)
 	}
 	limit := int64(events.MaxEventSize)
 	if media == batchMediaType {
@@ -93,10 +93,10 @@ func readEvents(w http.ResponseWriter, r *http.Request) ([]*events.Event, error)
 	http.NewResponseController(w).SetReadDeadline(time.Now().Add(readTimeout)) // if unsupported, the server's timeouts apply
 	p, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		return nil, eventTooLargef("the body has more than %d bytes", limit)
+		return nil, eventTooLargef("the body is larger than %d bytes", limit)
 	}
 	if err != nil {
-		return nil, badRequestf("the body was not read to its end: %v", err)
+		return nil, badRequestf("cannot read the request body: %v", err)
 	}
 	list, err := parseEvents(media, r.Header, p)
 	if err != nil {
@@ -107,11 +107,11 @@ func readEvents(w http.ResponseWriter, r *http.Request) ([]*events.Event, error)
 		if stored, err := json.Marshal(ev); err != nil {
 			return nil, badRequestf("event %q: %v", ev.ID, err)
 		} else if len(stored) > events.MaxEventSize {
-			return nil, eventTooLargef("event %q has %d bytes in structured JSON, at most %d are accepted", ev.ID, len(stored), events.MaxEventSize)
+			return nil, eventTooLargef("event %q is %d bytes in structured JSON, but the limit is %d", ev.ID, len(stored), events.MaxEventSize)
 		}
 		if who.Kind == bus.KindPublisher && !events.SourceOf(who.Name, ev.Source) {
 			return nil, newProblem(http.StatusForbidden, events.CodeDenied,
-				fmt.Sprintf("event %q: its source is %q, and this token publishes for %q", ev.ID, ev.Source, who.Name))
+				fmt.Sprintf("event %q has source %q, but this token may publish only for %q", ev.ID, ev.Source, who.Name))
 		}
 	}
 	return list, nil
@@ -119,7 +119,7 @@ func readEvents(w http.ResponseWriter, r *http.Request) ([]*events.Event, error)
 
 func parseEvents(media string, header http.Header, p []byte) ([]*events.Event, error) {
 	if strings.HasPrefix(media, "application/cloudevents") && media != events.ContentType && media != batchMediaType {
-		return nil, newProblem(http.StatusUnsupportedMediaType, events.CodeInvalid, media+" is not read here: send "+events.ContentType)
+		return nil, newProblem(http.StatusUnsupportedMediaType, events.CodeInvalid, "unsupported media type "+media+"; send "+events.ContentType)
 	}
 	if media != batchMediaType {
 		ev, err := events.Parse(header, p)
@@ -130,16 +130,16 @@ func parseEvents(media string, header http.Header, p []byte) ([]*events.Event, e
 	}
 	var raw []json.RawMessage
 	if err := events.DecodeJSON(p, &raw); err != nil {
-		return nil, badRequestf("a batch is a JSON array of CloudEvents: %v", err)
+		return nil, badRequestf("a batch must be a JSON array of CloudEvents: %v", err)
 	}
 	if len(raw) > maxBatchEvents {
-		return nil, eventTooLargef("the batch has %d events, at most %d are accepted", len(raw), maxBatchEvents)
+		return nil, eventTooLargef("the batch has %d events, but the limit is %d", len(raw), maxBatchEvents)
 	}
 	list := make([]*events.Event, len(raw))
 	for i, one := range raw {
 		ev, err := events.Parse(nil, one)
 		if err != nil {
-			return nil, badRequestf("nothing was stored: event %d of the batch: %v", i, err)
+			return nil, badRequestf("event %d of the batch is invalid, so nothing was stored: %v", i, err)
 		}
 		list[i] = ev
 	}

@@ -79,7 +79,7 @@ func TestPublishEvent_RejectsInvalidEvents(t *testing.T) {
 		"too large":                   {big, nil, 413, "262144"},
 		"too large once structured":   {strings.Repeat("\x01", events.MaxEventSize), []string{"Content-Type", "application/octet-stream", "Ce-Specversion", "1.0", "Ce-Id", "1", "Ce-Source", "ci.example.com", "Ce-Type", "t"}, 413, "structured JSON"},
 		"a batch that is no array":    {oneEvent, batch, 400, "array"},
-		"a batch with one bad event":  {"[" + oneEvent + `,{"specversion":"1.0"}]`, batch, 400, "nothing was stored: event 1"},
+		"a batch with one bad event":  {"[" + oneEvent + `,{"specversion":"1.0"}]`, batch, 400, "event 1 of the batch is invalid, so nothing was stored"},
 		"a batch of null":             {"[null]", batch, 400, "event 0"},
 		"a batch with a large event":  {"[" + big + "]", batch, 400, "262144"},
 		"a batch of too many":         {"[" + strings.Repeat("{},", maxBatchEvents) + "{}]", batch, 413, "501"},
@@ -131,7 +131,7 @@ func TestPublishEvent_PartialBatchIsRetryable(t *testing.T) {
 	}}
 	w := doRequest(t, New(testOptions(f)), "t-publisher", "POST /v1/events", "["+oneEvent+","+oneEvent+"]", "Content-Type", batchMediaType)
 	p := wantProblem(t, w, 503, "busy")
-	if w.Header().Get("Retry-After") == "" || !strings.Contains(p.Detail, "1 of 2 events are stored") {
+	if w.Header().Get("Retry-After") == "" || !strings.Contains(p.Detail, "stored 1 of 2 events") {
 		t.Errorf("%v %q", w.Header(), p.Detail)
 	}
 }

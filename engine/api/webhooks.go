@@ -75,7 +75,7 @@ func (s *server) dispatchWebhook(w http.ResponseWriter, r *http.Request) (any, e
 		case s.largeWebhookSlots <- struct{}{}:
 			defer func() { <-s.largeWebhookSlots }()
 		case <-time.After(readTimeout / 2):
-			return nil, newProblem(http.StatusServiceUnavailable, codeBusy, "too many large requests at once").withRetryAfter(retryAfterBusy)
+			return nil, newProblem(http.StatusServiceUnavailable, codeBusy, "too many concurrent large requests").withRetryAfter(retryAfterBusy)
 		}
 	}
 	body, err := readLimitedBody(w, r, limit)
@@ -111,16 +111,16 @@ func (s *server) webhookProblem(r *http.Request, err error) error {
 
 // webhookOperation describes webhookRoute.
 func webhookOperation(schemas huma.Registry) *huma.Operation {
-	op := newOpenAPIOperation(schemas, "receive-webhook", webhookRoute, "Take a webhook of a forge",
-		"What a forge or another service sends to its connection. Pushes, merges, tags, releases, comments and finished CI runs become events, once for each delivery. It takes no token but the signature of the service, with the secret of the connection. 503 asks for a repetition.", 404)
+	op := newOpenAPIOperation(schemas, "receive-webhook", webhookRoute, "Receive a webhook from a Git provider",
+		"Receives what a Git provider or another service sends to its connection. Pushes, merges, tags, releases, comments and finished CI runs become events, once per delivery. Instead of a bearer token, it requires the service's signature, made with the connection's secret. After a 503, send the request again.", 404)
 	op.Security = []map[string][]string{{}}
 	op.Parameters = []*huma.Param{
 		{Name: "connection", In: "path", Required: true, Description: "Name of the connection.", Schema: &huma.Schema{Type: "string"}, Example: "github"},
-		{Name: "X-Hub-Signature-256", In: "header", Description: "sha256= and the HMAC-SHA256 of the body in hexadecimal digits; other services have headers of their own.", Schema: &huma.Schema{Type: "string"}, Example: "sha256=2c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae"},
+		{Name: "X-Hub-Signature-256", In: "header", Description: "sha256= followed by the hex-encoded HMAC-SHA256 of the body. Other services use their own headers.", Schema: &huma.Schema{Type: "string"}, Example: "sha256=2c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae"},
 	}
-	op.RequestBody = &huma.RequestBody{Required: true, Description: "At most 25 MiB of a forge, 256 KiB of others.", Content: map[string]*huma.MediaType{
-		"application/json": {Schema: &huma.Schema{Description: "What the service sends."}, Example: map[string]any{"ref": "refs/heads/main"}}}}
-	op.Responses["200"] = &huma.Response{Description: "Stored, or of no interest.", Content: map[string]*huma.MediaType{
+	op.RequestBody = &huma.RequestBody{Required: true, Description: "At most 25 MiB from a Git provider, and 256 KiB from other services.", Content: map[string]*huma.MediaType{
+		"application/json": {Schema: &huma.Schema{Description: "The service's payload."}, Example: map[string]any{"ref": "refs/heads/main"}}}}
+	op.Responses["200"] = &huma.Response{Description: "The delivery was stored or ignored.", Content: map[string]*huma.MediaType{
 		"application/json": {Schema: schemas.Schema(reflect.TypeFor[accepted](), true, "Accepted"), Example: accepted{1}}}}
 	for _, status := range []string{"415", "422"} {
 		delete(op.Responses, status)

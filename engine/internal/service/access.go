@@ -18,7 +18,7 @@ import (
 func (s *Service) queryAccess(ctx context.Context, who Principal, req events.AskAccess) (*events.Access, error) {
 	hasAction := req.Action != "" || len(req.Actions) > 0
 	if !hasAction && req.Thing != "" {
-		return nil, requestErrorf(events.CodeInvalid, "name the action that you ask about for %s", req.Thing)
+		return nil, requestErrorf(events.CodeInvalid, "specify the action to check for %s", req.Thing)
 	}
 	if hasAction && req.Who == "" {
 		req.Who = who.Name
@@ -41,7 +41,7 @@ func (s *Service) queryAccess(ctx context.Context, who Principal, req events.Ask
 	cat := m.cat
 	credential := slices.ContainsFunc(m.credentials, func(p events.Principal) bool { return p.Name == req.Who })
 	if known, hint := cat.Knows(req.Who); req.Who != "" && !known && !credential && !workflows.IsSource(req.Who) {
-		return nil, requestErrorf(events.CodeNotFound, "neither a credential nor a role names %s; %s", req.Who, hint)
+		return nil, requestErrorf(events.CodeNotFound, "%s not found in any credential or role; %s", req.Who, hint)
 	}
 	if !hasAction {
 		return &events.Access{Definitions: cat.Digest, Grants: append(m.credentialGrants(req.Who), m.withGrantTimes(cat.GrantsOf(req.Who))...)}, nil
@@ -76,13 +76,13 @@ func (s *Service) checkAction(m *accessSnapshot, who Principal, req events.AskAc
 	}
 	q := workflows.Question{Who: req.Who, Roles: s.principalRoles(about, cat), Action: req.Action, On: thing, Source: workflows.IsSource(req.Who), Widely: m.owner == ""}
 	if q.Source && req.Who == m.owner {
-		return &events.Access{Definitions: cat.Digest, Allowed: new(true), Why: req.Who + " owns this installation, and may bring everything"}, nil
+		return &events.Access{Definitions: cat.Digest, Allowed: new(true), Why: req.Who + " owns this installation and may apply any definition"}, nil
 	}
 	out := cat.Answer(q)
 	out.Grants = m.withGrantTimes(out.Grants)
 	for _, g := range m.credentialGrants(req.Who) {
 		if !*out.Allowed && slices.Contains(g.May, req.Action) {
-			*out.Allowed, out.Why, out.Grants = true, fmt.Sprintf("the credential of %s gives %s for %s", g.Who, req.Action, g.For), []events.Grant{g}
+			*out.Allowed, out.Why, out.Grants = true, fmt.Sprintf("the credential of %s grants %s for %s", g.Who, req.Action, g.For), []events.Grant{g}
 		}
 	}
 	return out, nil
@@ -146,19 +146,48 @@ func (s *Service) explainDenial(ctx context.Context, who Principal, id string, i
 	if in.Start != nil && in.Start.Redeploy != nil {
 		action = workflows.ActRunRetry
 	}
+	cat := s.o.Definitions.Current()
+	object := cat.Called(id)
 	if strings.HasPrefix(action, "run.") {
-		w := s.o.Definitions.Current().Workflows[s.commandWorkflow(ctx, id, in)]
+		w := cat.Workflows[s.commandWorkflow(ctx, id, in)]
 		if w == nil {
 			return reason
 		}
-		r = workflows.RunOf(w)
+		r, object = workflows.RunOf(w), w.Metadata.Name
 	}
-	cat := s.o.Definitions.Current()
 	if action == "" || cat.Explain(s.newPermissionQuery(who, cat, action, r)).Allowed { // denied for another reason
 		return reason
 	}
-	what, _, _ := strings.Cut(reason, ": ")
-	return what + ": " + s.denialReason(who, action, r)
+	return fmt.Sprintf("%s may not %s %s: %s", cat.Person(who.Name), commandPhrase(in), object, s.denialReason(who, action, r))
+}
+
+// commandPhrases describes each kind of command in a denial. The name of the
+// workflow, environment or flag follows.
+var commandPhrases = map[string]string{
+	record.InStart:     "start",
+	record.InDecide:    "approve runs of",
+	record.InCancel:    "cancel runs of",
+	record.InPause:     "pause runs of",
+	record.InResume:    "resume runs of",
+	record.InRetry:     "retry runs of",
+	record.InEnvHold:   "hold the environment",
+	record.InEnvUnhold: "remove holds from the environment",
+	record.InEnvFree:   "free the environment",
+	record.InFlagOff:   "switch off the flag",
+	record.InFlagOn:    "switch on the flag",
+}
+
+// commandPhrase returns the description of a command for a denial.
+func commandPhrase(in record.Input) string {
+	switch {
+	case in.Start != nil && in.Start.Redeploy != nil:
+		return "roll back or restart deployments of"
+	case in.Decide != nil && in.Decide.Decision == events.NameAuthors:
+		return "name the authors of a change in"
+	case in.Decide != nil && in.Decide.Decision == events.Escalate:
+		return "escalate approvals of"
+	}
+	return commandPhrases[in.Kind]
 }
 
 func (s *Service) commandWorkflow(ctx context.Context, id string, in record.Input) string {
@@ -188,7 +217,7 @@ func (s *Service) requirePermission(who Principal, action string, r workflows.Re
 	if s.hasPermission(who, action, r) {
 		return nil
 	}
-	return requestErrorf(events.CodeDenied, "%s may not do this: %s", who.Name, s.denialReason(who, action, r))
+	return requestErrorf(events.CodeDenied, "permission denied for %s: %s", who.Name, s.denialReason(who, action, r))
 }
 
 // principalRoles returns the roles that a principal holds.

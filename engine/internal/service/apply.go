@@ -23,11 +23,11 @@ func (s *Service) applyDefinitions(ctx context.Context, who Principal, req event
 		return nil, err
 	}
 	if strings.ContainsFunc(req.Source, unicode.IsControl) {
-		return nil, requestErrorf(events.CodeInvalid, "the name of a source has no control characters")
+		return nil, requestErrorf(events.CodeInvalid, "a source name must not contain control characters")
 	}
 	source := appliedSourceName(req.Source)
 	if s.o.Definitions.Holds(source) {
-		return nil, requestErrorf(events.CodeInvalid, "the server watches %s itself: change what is there", source)
+		return nil, requestErrorf(events.CodeInvalid, "the server watches %s, so it cannot be applied manually; change the files there instead", source)
 	}
 	files := make([]parse.File, len(req.Files))
 	for i, f := range req.Files {
@@ -78,7 +78,7 @@ func (s *Service) Apply(ctx context.Context, d Delivery) (*events.Applied, error
 		}
 	}
 	if err != nil || d.DryRun {
-		return applied, s.wrapStoreFull("the definitions that were in force still are", err)
+		return applied, s.wrapStoreFull("the active definitions were not changed", err)
 	}
 	s.afterApply(ctx, d, applied)
 	return applied, nil
@@ -135,8 +135,8 @@ func (s *Service) warnOrphanedDeployments(a *events.Applied, known func(string) 
 			continue
 		}
 		p := workflows.Problem{Pos: workflows.Pos{File: def.File}, Warning: true, Code: "left-behind",
-			Message: fmt.Sprintf("what run %s has deployed in %s runs on when its definition is gone, and its earlier runs cannot go back there", e.Deployed.Run, def.Name),
-			Hint:    "penstock environments remove " + def.Name + " comes first"}
+			Message: fmt.Sprintf("the deployment of run %s keeps running in %s after the environment is removed, and earlier runs cannot roll back there", e.Deployed.Run, def.Name),
+			Hint:    "run penstock environments remove " + def.Name + " first"}
 		raw, err := json.Marshal(p)
 		if err != nil {
 			return err
@@ -205,7 +205,7 @@ func (s *Service) listDefinitions(_ context.Context, who Principal, _ emptyReque
 func (s *Service) readDefinitionSources(ctx context.Context, who Principal, req events.ReadDefinitions) (*events.DefinitionPage, error) {
 	page, err := s.o.Definitions.Read(ctx, req, int(min(1<<20, s.o.Broker.Engine.MaxPayload()/4)))
 	if errors.Is(err, jetstream.ErrKeyNotFound) || errors.Is(err, jetstream.ErrInvalidKey) {
-		return nil, requestErrorf(events.CodeNotFound, "there are no definitions %s", cmp.Or(req.Digest, req.Catalog))
+		return nil, requestErrorf(events.CodeNotFound, "definitions %s not found", cmp.Or(req.Digest, req.Catalog))
 	}
 	if err != nil || s.o.Definitions.Owner() == "" {
 		return &page, err

@@ -72,7 +72,7 @@ func (s *Service) verifyRun(ctx context.Context, who Principal, req events.GetRu
 	v.OK, v.Problems = v.OK && len(altered) == 0, append(v.Problems, altered...)
 	if ok && line.Records > int64(len(list)) {
 		v.OK = false
-		v.Problems = append(v.Problems, fmt.Sprintf("the run has had %d records, the store and the audit log have %d: the last ones were lost", line.Records, len(list)))
+		v.Problems = append(v.Problems, fmt.Sprintf("the run had %d records, but the store and the audit log have only %d; the last ones were lost", line.Records, len(list)))
 	}
 	return &v, nil
 }

@@ -254,9 +254,9 @@ func selectDefinitionVersion(versions []events.DefinitionVersion, req *events.Sh
 	}
 	switch {
 	case found < 0:
-		return 0, requestErrorf(events.CodeNotFound, "%s %s has never been in force%s%s", req.Kind, req.Name, prefixIfSet(" with the digest ", req.Digest), formatAtTime(req.At))
+		return 0, requestErrorf(events.CodeNotFound, "no version of %s %s found%s%s", req.Kind, req.Name, prefixIfSet(" with the digest ", req.Digest), formatAtTime(req.At))
 	case req.Digest != "" && len(digests) > 1:
-		return 0, requestErrorf(events.CodeInvalid, "%d versions of %s %s begin with %s; give more of the digest", len(digests), req.Kind, req.Name, req.Digest)
+		return 0, requestErrorf(events.CodeInvalid, "%d versions of %s %s start with %s; use more characters of the digest", len(digests), req.Kind, req.Name, req.Digest)
 	}
 	return found, nil
 }
@@ -292,7 +292,7 @@ func (s *Service) addFileFromCatalog(ctx context.Context, out *events.ShownDefin
 func (s *Service) checkMayShowDefinition(who Principal, req *events.ShowDefinition) error {
 	i := slices.IndexFunc(workflows.Kinds(), func(k string) bool { return strings.EqualFold(k, req.Kind) })
 	if i < 0 {
-		return requestErrorf(events.CodeInvalid, "there is no kind %q; the kinds are %s", req.Kind, strings.Join(workflows.Kinds(), ", "))
+		return requestErrorf(events.CodeInvalid, "unknown kind %q; the kinds are %s", req.Kind, strings.Join(workflows.Kinds(), ", "))
 	}
 	if req.Kind = workflows.Kinds()[i]; req.Kind == workflows.KindEnvironment {
 		return nil

@@ -68,7 +68,7 @@ func (x *exporter) collectRuns(first string) error {
 			continue
 		}
 		if len(x.e.Runs) == maxExportedRuns {
-			return requestErrorf(events.CodeInvalid, "run %s has started more than %d runs, which is too much for one archive; export them one by one", first, maxExportedRuns-1)
+			return requestErrorf(events.CodeInvalid, "run %s started more than %d runs, which is too many for one archive; export them one by one", first, maxExportedRuns-1)
 		}
 		list, err := x.s.loadRunRecords(x.ctx, id)
 		if err != nil {
@@ -165,11 +165,11 @@ func (x *exporter) fetchReports() error {
 		}
 		switch {
 		case errors.Is(err, bus.ErrNoArtifact):
-			x.e.Missing = append(x.e.Missing, fmt.Sprintf("what the report %s said: it was removed before the archive was made", digest))
+			x.e.Missing = append(x.e.Missing, fmt.Sprintf("the content of report %s, which was deleted before the archive was created", digest))
 		case err != nil:
 			return err
 		case part.Size > left:
-			x.e.Missing = append(x.e.Missing, fmt.Sprintf("what the report %s says: it has %d bytes, too many for the archive; penstock artifact fetches it", digest, part.Size))
+			x.e.Missing = append(x.e.Missing, fmt.Sprintf("the content of report %s, which is too large for the archive (%d bytes); fetch it with penstock artifact", digest, part.Size))
 		default:
 			left -= part.Size
 			x.e.Reports[digest] = content.Bytes()

@@ -96,7 +96,7 @@ func toAuditEntries(m *audit.Message) (list []events.AuditEntry) {
 	}
 	if l := m.Loss; l != nil {
 		list = append(list, events.AuditEntry{Seq: m.Seq(), Time: at(m.At), Kind: m.Kind,
-			What: fmt.Sprintf("the store had lost its records from sequence %d to %d, of the partitions %v", l.From, l.To, l.Partitions)})
+			What: fmt.Sprintf("the store lost the records from sequence %d to %d, in partitions %v", l.From, l.To, l.Partitions)})
 	}
 	return list
 }

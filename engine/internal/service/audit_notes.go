@@ -29,7 +29,7 @@ func (s *Service) auditRequest(ctx context.Context, who Principal, verb string, 
 	if a.Status == events.StatusError {
 		s.o.Notes.Refused(n)
 	} else if err := s.o.Notes.Add(ctx, n); err != nil {
-		s.o.Log.Error("a change is not in the audit log", "verb", verb, "by", who.Name, "error", err)
+		s.o.Log.Error("could not write a change to the audit log", "verb", verb, "by", who.Name, "error", err)
 	}
 }
 
@@ -43,7 +43,7 @@ func (s *Service) auditAction(ctx context.Context, who Principal, verb string, w
 		err = s.o.Notes.Add(ctx, audit.Note{At: s.Now().UnixMilli(), By: who.Name, Kind: who.Kind, Via: who.Via, Verb: verb, What: string(text), Status: events.StatusApplied})
 	}
 	if err != nil {
-		s.o.Log.Error("a change is not in the audit log", "verb", verb, "by", who.Name, "error", err)
+		s.o.Log.Error("could not write a change to the audit log", "verb", verb, "by", who.Name, "error", err)
 	}
 }
 

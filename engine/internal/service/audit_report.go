@@ -24,7 +24,7 @@ import (
 // range of the log and has the changes that start in it.
 func (s *Service) reportChanges(ctx context.Context, who Principal, req events.ReadReport) (*events.Report, error) {
 	if !req.To.IsZero() && !req.To.After(req.From) {
-		return nil, requestErrorf(events.CodeInvalid, "the period ends before it begins")
+		return nil, requestErrorf(events.CodeInvalid, "the period ends before it starts")
 	}
 	if req.After == 0 {
 		s.auditOncePerDay(ctx, who, events.VerbAuditReport, req)

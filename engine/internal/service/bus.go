@@ -18,7 +18,7 @@ import (
 
 // busyResponse is the encoded response to a request for which no slot is free.
 var busyResponse, _ = json.Marshal(events.Answer{Status: events.StatusBusy, RetryAfter: 500, // strings and numbers always encode
-	Reason: "the engine answers as many requests as it can; repeat it with the same id"})
+	Reason: "the engine is handling too many requests; retry with the same ID"})
 
 // Serve handles requests on the bus until ctx is done. Accepting a request never
 // blocks: if no slot is free, the response is "busy". listening is called once the
@@ -87,7 +87,7 @@ func (s *Service) flushSubscriptions(ctx context.Context) error {
 func (s *Service) publishResponses(answers []nats.Msg) {
 	for i := range answers {
 		if err := s.o.Broker.Engine.PublishMsg(&answers[i]); err != nil {
-			s.o.Log.Warn("could not send an answer", "subject", answers[i].Subject, "error", err)
+			s.o.Log.Warn("could not send a response", "subject", answers[i].Subject, "error", err)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func (s *Service) handleBusRequest(ctx context.Context, m *nats.Msg, reply func(
 	}
 	if err != nil {
 		a := errorToAnswer(err)
-		s.o.Log.Warn("refused a request", "subject", m.Subject, "reason", err)
+		s.o.Log.Warn("rejected a request", "subject", m.Subject, "reason", err)
 		s.auditRequest(ctx, Principal{Name: m.Subject, Via: "bus"}, verb, m.Data, a)
 		send(a)
 		return
@@ -149,7 +149,7 @@ func (s *Service) checkCredential(who Principal) (expiresAt *time.Time, err erro
 func encodeAnswer(a events.Answer, maxBytes int64) []byte {
 	p, err := a.AppendJSON(make([]byte, 0, 64+len(a.Result)))
 	if err == nil && int64(len(p)) > maxBytes {
-		err = requestErrorf(events.CodeInvalid, "the answer has %d bytes, and the server passes on %d at most: ask for less at once", len(p), maxBytes)
+		err = requestErrorf(events.CodeInvalid, "the response is %d bytes, but the NATS server's limit is %d; request less data at a time", len(p), maxBytes)
 	}
 	if err != nil {
 		p, _ = json.Marshal(errorToAnswer(err)) // strings always encode
@@ -182,7 +182,7 @@ func parseCaller(m *nats.Msg, accountName func(account string) string) (Principa
 		who.Kind, who.Pool, who.Name, verb = "worker", tokens[4], tokens[5], tokens[6:]
 		account = events.AccountWork
 	default:
-		return who, "", requestErrorf(events.CodeInvalid, "there is no API at %s", m.Subject)
+		return who, "", requestErrorf(events.CodeInvalid, "%s is not an API subject", m.Subject)
 	}
 	var err error
 	if who.Name, err = events.Untoken(who.Name); err != nil {
@@ -195,10 +195,10 @@ func parseCaller(m *nats.Msg, accountName func(account string) string) (Principa
 	}
 	info, ok := parseRequestInfo(m)
 	if !ok {
-		return who, "", requestErrorf(events.CodeDenied, "the server does not say where the request comes from; the account's import must share it")
+		return who, "", requestErrorf(events.CodeDenied, "the NATS server did not report the origin of the request; enable share on the account's import")
 	}
 	if info.Account != accountName(account) || info.Kind != "Client" {
-		return who, "", requestErrorf(events.CodeDenied, "the request comes from account %s as %s, where it must not", info.Account, info.Kind)
+		return who, "", requestErrorf(events.CodeDenied, "requests from account %s as %s are not allowed on this subject", info.Account, info.Kind)
 	}
 	who.Via = "bus"
 	return who, strings.Join(verb, "."), nil

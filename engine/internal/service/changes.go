@@ -52,7 +52,7 @@ func (s *Service) changeForEnvironment(ctx context.Context, d run.Definitions, s
 	v.Repository, v.Commit, v.Deployed = incoming.Repository, incoming.Commit, deployed.Commit
 	switch {
 	case v.Commit == "":
-		v.Note = "it is not known from which commit the run's artifact is built"
+		v.Note = "the commit that the run's artifact was built from is unknown"
 		return v, nil
 	case v.Commit == v.Deployed:
 		v.Complete = true
@@ -65,13 +65,13 @@ func (s *Service) changeForEnvironment(ctx context.Context, d run.Definitions, s
 	known := h != nil && s.fillCommitsSince(&v, h, v.Deployed)
 	if known && v.Total+len(v.Commits) > 0 {
 		if ran, reported := h.Since[v.Deployed]; reported && !slices.Contains(ran.Bases, v.Deployed) {
-			v.Note = shortCommit(v.Deployed) + " is on another branch: what only that has goes away"
+			v.Note = shortCommit(v.Deployed) + " is on another branch, so its unmerged changes will be removed"
 		}
 		return v, nil
 	}
 	v.Complete, v.Back = false, known // no new commits: the deployed version is ahead
 	if v.Deployed == "" {
-		v.Note = "nothing of the repository is known to run there"
+		v.Note = "no commit of this repository is known to be deployed there"
 		return v, nil
 	}
 	later, err := s.findCommitHistory(ctx, v.Deployed, before)

@@ -81,7 +81,7 @@ func TestRunChanges_ListsCommits(t *testing.T) {
 	}
 
 	first := release("c1", map[string]any{})
-	if diff := cmp.Diff(events.ChangeView{Environment: "place", Repository: "/srv/shop", Commit: "c1", Note: "nothing of the repository is known to run there"}, changes(first)); diff != "" {
+	if diff := cmp.Diff(events.ChangeView{Environment: "place", Repository: "/srv/shop", Commit: "c1", Note: "no commit of this repository is known to be deployed there"}, changes(first)); diff != "" {
 		t.Errorf("the first release (-want +got)\n%s", diff)
 	}
 	d.approve(first, ask)
@@ -102,7 +102,7 @@ func TestRunChanges_ListsCommits(t *testing.T) {
 	}
 
 	aside := release("c4", map[string]any{"history": map[string]any{"commits": commits[:1], "since": map[string]any{"c3": map[string]any{"bases": []any{"c1"}, "commits": 1}}}})
-	if c := changes(aside); c.Total != 1 || !c.Complete || c.Note != "c3 is on another branch: what only that has goes away" {
+	if c := changes(aside); c.Total != 1 || !c.Complete || c.Note != "c3 is on another branch, so its unmerged changes will be removed" {
 		t.Errorf("from another branch: %+v", c)
 	}
 

@@ -57,11 +57,11 @@ func (s *Service) lookupChannel(name string) (*workflows.Channel, error) {
 	names := slices.Sorted(maps.Keys(all))
 	switch near := workflows.Nearest(name, names); {
 	case near != "":
-		return nil, requestErrorf(events.CodeNotFound, "there is no channel %q; did you mean %s?", name, near)
+		return nil, requestErrorf(events.CodeNotFound, "channel %q not found; did you mean %s?", name, near)
 	case len(names) == 0:
-		return nil, requestErrorf(events.CodeNotFound, "there is no channel %q, nor any other; a channel is a document of kind Channel", name)
+		return nil, requestErrorf(events.CodeNotFound, "channel %q not found, and no channels are defined; add a document of kind Channel", name)
 	}
-	return nil, requestErrorf(events.CodeNotFound, "there is no channel %q; there are %s", name, strings.Join(names, ", "))
+	return nil, requestErrorf(events.CodeNotFound, "channel %q not found; the channels are %s", name, strings.Join(names, ", "))
 }
 
 func (s *Service) testChannel(ctx context.Context, who Principal, req events.TestChannel) (*events.RunView, error) {
@@ -74,12 +74,12 @@ func (s *Service) testChannel(ctx context.Context, who Principal, req events.Tes
 	}
 	if ch.Spec.Chat != nil && s.o.Connections != nil {
 		if why := s.o.Connections.Missing(ch.Spec.Chat); why != "" {
-			return nil, requestErrorf(events.CodeConflict, "nobody reads the channel %s: %s", req.Channel, why)
+			return nil, requestErrorf(events.CodeConflict, "channel %s cannot deliver messages: %s", req.Channel, why)
 		}
 	}
 	title := "Test of channel " + req.Channel
 	id, a := s.Post(ctx, who, req.ID, title, record.Tell{Channel: req.Channel, Once: true,
-		Text: fmt.Sprintf("%s: %s has sent this message to see whether it arrives. There is nothing to do.", title, who.Name)})
+		Text: fmt.Sprintf("%s: %s sent this message to check delivery. No action is needed.", title, who.Name)})
 	if err := errorUnlessApplied(a); err != nil {
 		return nil, err
 	}
@@ -105,10 +105,10 @@ func (s *Service) awaitChatDelivery(ctx context.Context, connection, run string)
 			return nil
 		}
 		if !repeat.Pause(ctx, 100*time.Millisecond) {
-			refusal = cmp.Or(refusal, "there is no answer yet; penstock connect list shows what is wrong")
+			refusal = cmp.Or(refusal, "no response yet; see penstock connect list for problems")
 		}
 	}
-	return requestErrorf(events.CodeConflict, "the message did not arrive: %s", refusal)
+	return requestErrorf(events.CodeConflict, "the message was not delivered: %s", refusal)
 }
 
 func (s *Service) previewChannel(ctx context.Context, who Principal, req events.PreviewChannel) (*events.ChannelMessage, error) {
@@ -127,7 +127,7 @@ func (s *Service) previewChannel(ctx context.Context, who Principal, req events.
 		return nil, err
 	}
 	if templates := slices.Sorted(maps.Keys(ch.Spec.Templates)); req.Template != "" && !slices.Contains(templates, req.Template) {
-		return nil, requestErrorf(events.CodeNotFound, "the channel %s has no template %q; it has %s", req.Channel, req.Template, cmp.Or(strings.Join(templates, ", "), "none"))
+		return nil, requestErrorf(events.CodeNotFound, "channel %s has no template %q; its templates: %s", req.Channel, req.Template, cmp.Or(strings.Join(templates, ", "), "none"))
 	}
 	st, _, d, err := s.loadRun(ctx, line.ID)
 	if err != nil {
@@ -158,5 +158,5 @@ func (s *Service) newestRun(ctx context.Context, who Principal) (string, error) 
 			return run.ID, nil
 		}
 	}
-	return "", requestErrorf(events.CodeNotFound, "there is no run yet that a message could be about; start one")
+	return "", requestErrorf(events.CodeNotFound, "no run found to preview the message with; start a run first")
 }

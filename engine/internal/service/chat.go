@@ -22,13 +22,13 @@ func (s *Service) verifySlackConnection(ctx context.Context, c connect.Connectio
 		return "", nil
 	}
 	if !slack.HasSocket(c) && c.Secrets[connect.SecretWebhook] == "" {
-		return "", requestErrorf(events.CodeInvalid, "a connection to Slack needs an app-level token (xapp-…), or the signing secret of the app where Slack can reach this server")
+		return "", requestErrorf(events.CodeInvalid, "a Slack connection requires an app-level token (xapp-…) or, if Slack can reach this server, the app's signing secret")
 	}
 	ctx, cancel := context.WithTimeout(ctx, webhookInstallTimeout)
 	defer cancel()
 	name, err := slack.Check(ctx, c)
 	if err != nil {
-		return "", requestErrorf(events.CodeInvalid, "nothing was stored: %v", err)
+		return "", requestErrorf(events.CodeInvalid, "the connection was not saved: %v", err)
 	}
 	return name, nil
 }
@@ -39,7 +39,7 @@ func (s *Service) ByChat(identity string) (string, error) {
 	cat := s.o.Definitions.Current()
 	name := cat.UserByIdentity(identity)
 	if name != "" && s.isRevokedUser(cat, name) {
-		return "", requestErrorf(events.CodeDenied, "the credential of %s was revoked; an administrator can make a new one: penstock auth user add %s", name, name)
+		return "", requestErrorf(events.CodeDenied, "the credential of %s was revoked; an administrator can create a new one with penstock auth user add %s", name, name)
 	}
 	return name, nil
 }

@@ -95,14 +95,14 @@ func (s *Service) connectionFromRequest(req *events.SetConnection, who Principal
 		c = connect.Connection{Name: name, Kind: req.Kind}
 		err = s.checkConnectionName(name)
 	case c.Kind != req.Kind:
-		err = requestErrorf(events.CodeConflict, "the connection %s is one to %s: choose another name for this one, or remove it first", name, c.Kind)
+		err = requestErrorf(events.CodeConflict, "connection %s already exists with kind %s; choose another name, or remove it first", name, c.Kind)
 	}
 	if err != nil {
 		return c, false, err
 	}
 	if at := strings.TrimSuffix(req.URL, "/"); at != "" && at != c.URL {
 		if c.Secrets[connect.SecretToken] != "" && req.Secrets[connect.SecretToken] == "" { // do not send the stored token to another server
-			return c, false, requestErrorf(events.CodeConflict, "the connection %s has a token for another address: give the token for %s", name, at)
+			return c, false, requestErrorf(events.CodeConflict, "connection %s has a token for another URL; provide the token for %s", name, at)
 		}
 		c.URL = at
 	}
@@ -140,11 +140,11 @@ func validateConnectionSecrets(c *connect.Connection) error {
 		value, err := c.Secret(name)
 		switch {
 		case !slices.Contains(known, name):
-			return fmt.Errorf("a connection has no secret %q, but %s", name, strings.Join(known, ", "))
+			return fmt.Errorf("unknown connection secret %q; the secrets are %s", name, strings.Join(known, ", "))
 		case err != nil:
 			return err
 		case name == connect.SecretWebhook && len(value) < minWebhookSecretLen:
-			return fmt.Errorf("the secret of the webhook has %d characters; %d are needed at least", len(value), minWebhookSecretLen)
+			return fmt.Errorf("the webhook secret has %d characters, but at least %d are required", len(value), minWebhookSecretLen)
 		}
 	}
 	return nil
@@ -154,11 +154,11 @@ func validateConnectionSecrets(c *connect.Connection) error {
 // credentials could otherwise impersonate the connected service.
 func (s *Service) checkConnectionName(name string) error {
 	if name == "git" {
-		return requestErrorf(events.CodeInvalid, "a connection cannot be called git: that is the address of the webhook for definitions")
+		return requestErrorf(events.CodeInvalid, "a connection cannot be named git, which is reserved for the webhook for definitions")
 	}
 	taken := slices.ContainsFunc(s.o.Broker.ListPrincipals(), func(p events.Principal) bool { return p.Kind == bus.KindPublisher && p.Name == name })
 	if taken || s.o.Broker.AdmitEvent(name, s.Now()) != nil {
-		return requestErrorf(events.CodeConflict, "there is or was a publisher %s, whose events could not be told from those of the connection; choose another name for it", name)
+		return requestErrorf(events.CodeConflict, "%s is the name of a current or former publisher, so their events would be indistinguishable; choose another name for the connection", name)
 	}
 	return nil
 }
@@ -184,7 +184,7 @@ func (s *Service) putConnection(ctx context.Context, c connect.Connection) error
 func (s *Service) webhookURL(ctx context.Context, name string) (string, error) {
 	at := s.o.Info(ctx).HTTP
 	if at == "" {
-		return "", requestErrorf(events.CodeConflict, "this server takes no webhooks: it runs with --http none")
+		return "", requestErrorf(events.CodeConflict, "this server cannot receive webhooks because it runs with --http none")
 	}
 	return strings.TrimSuffix(at, "/") + "/v1/webhooks/" + name, nil
 }
@@ -200,7 +200,7 @@ func localAddressWarning(address string, c connect.Connection) string {
 	if c.Kind == connect.Slack || !local(address) || c.URL != "" && local(c.URL) {
 		return ""
 	}
-	return "only programs on the server's own host reach " + address + ": start the server with --http-url and the address by which others reach it, then repeat this command"
+	return address + " is reachable only from the server's own host; start the server with --http-url set to its external URL, then repeat this command"
 }
 
 // Timeouts for creating a webhook and for testing it.
@@ -264,7 +264,7 @@ func (s *Service) rotateWebhookSecrets(ctx context.Context, c connect.Connection
 	if left = slices.DeleteFunc(left, func(r string) bool { return r == "" }); len(left) == 0 {
 		return ""
 	}
-	return "these have the former secret still, and are refused until they are connected again: " + strings.Join(left, ", ")
+	return "these repositories still use the old secret, and their webhooks are rejected until you connect them again: " + strings.Join(left, ", ")
 }
 
 func newWebhookSite(c connect.Connection) (*webhook.Site, string, error) {
@@ -308,14 +308,14 @@ func (s *Service) connectionView(ctx context.Context, c connect.Connection) even
 	v := events.ConnectionView{Name: c.Name, Kind: c.Kind, URL: c.URL, Address: address, Repositories: c.Repositories, NoComments: c.NoComments, By: c.By, At: c.At,
 		Secrets: slices.Sorted(maps.Keys(c.Secrets))}
 	if len(c.Secrets) == 0 && c.Kind != connect.CDEvents { // secrets are not included in backups
-		v.Problems = append(v.Problems, events.ConnectionProblem{What: "receive", Reason: "its secrets are gone, as after a restore from a backup: connect it again"})
+		v.Problems = append(v.Problems, events.ConnectionProblem{What: "receive", Reason: "its secrets are missing, for example after a restore from a backup; connect it again"})
 	}
 	received, _ := connect.NewMemory(s.o.Mirrors, webhook.Received(c.Name)).Status(ctx)
 	v.ReceivedAt = received.Since
 	for _, of := range []struct{ what, memory string }{{"receive", webhook.Refused(c.Name)}, {"missed", webhook.MissedBy(c.Name)}, {"show", c.Name}} {
 		status, err := connect.NewMemory(s.o.Mirrors, of.memory).Status(ctx)
 		if err != nil {
-			status.Error = "its status cannot be read: " + err.Error()
+			status.Error = "cannot read its status: " + err.Error()
 		}
 		if status.Error != "" && (of.what != "receive" || status.Since.After(received.Since)) {
 			v.Problems = append(v.Problems, events.ConnectionProblem{What: of.what, Reason: status.Error, Since: status.Since})
@@ -327,10 +327,10 @@ func (s *Service) connectionView(ctx context.Context, c connect.Connection) even
 func (s *Service) removeConnection(ctx context.Context, who Principal, req events.RemoveConnection) (*events.ConnectionRemoved, error) {
 	c, err := s.o.Connections.Get(req.Name)
 	if err != nil {
-		return nil, requestErrorf(events.CodeNotFound, "%v; penstock connect list shows them", err)
+		return nil, requestErrorf(events.CodeNotFound, "%v; list connections with penstock connect list", err)
 	}
 	if req.Repository != "" && !slices.Contains(c.Repositories, req.Repository) {
-		return nil, requestErrorf(events.CodeNotFound, "the server has made no webhook of %s for the connection %s", req.Repository, c.Name)
+		return nil, requestErrorf(events.CodeNotFound, "the server did not create a webhook in %s for connection %s", req.Repository, c.Name)
 	}
 	out := events.ConnectionRemoved{Left: s.uninstallWebhooks(ctx, c, req.Repository)}
 	if req.Repository == "" {
@@ -353,7 +353,7 @@ func (s *Service) deleteConnection(ctx context.Context, name string) error {
 	}
 	for _, memory := range []string{webhook.Received(name), webhook.Refused(name), webhook.MissedBy(name)} {
 		if err := connect.NewMemory(s.o.Mirrors, memory).SaveStatus(ctx, connect.Status{}); err != nil {
-			s.o.Log.Warn("the status of a connection that was removed is still stored", "connection", name, "error", err)
+			s.o.Log.Warn("could not clear the status of a removed connection", "connection", name, "error", err)
 		}
 	}
 	return nil
@@ -375,7 +375,7 @@ func (s *Service) uninstallWebhooks(ctx context.Context, c connect.Connection, o
 			failed = site.Uninstall(ctx, repository, address)
 		}
 		if failed != nil {
-			left = append(left, fmt.Sprintf("the webhook of %s is still there; remove it by hand: %v", repository, failed))
+			left = append(left, fmt.Sprintf("could not remove the webhook of %s; remove it manually: %v", repository, failed))
 		}
 	}
 	return left

@@ -21,7 +21,7 @@ func (s *Service) addCredential(ctx context.Context, who Principal, req events.A
 	}
 	if req.Kind == bus.KindPublisher && s.o.Connections != nil {
 		if _, err := s.o.Connections.Get(req.Name); err == nil {
-			return nil, requestErrorf(events.CodeConflict, "%s is a connection, whose events could not be told from those of the publisher; choose another name", req.Name)
+			return nil, requestErrorf(events.CodeConflict, "%s is the name of a connection, so their events would be indistinguishable; choose another name for the publisher", req.Name)
 		}
 	}
 	c, err := s.o.Broker.Add(req)
@@ -49,9 +49,9 @@ func (s *Service) withServerDetails(ctx context.Context, c bus.Credential) *bus.
 // checkNameReuse rejects a name that belonged to another user, because its new
 // holder would be treated as that user, including for past decisions.
 func (s *Service) checkNameReuse(ctx context.Context, name string) error {
-	const advice = "; choose another name, or give it with --force where it is for the same person"
+	const advice = "; choose another name, or use --force if it is for the same person"
 	if user := s.o.Definitions.Current().UserByIdentity("penstock:" + name); user != "" && user != name {
-		return requestErrorf(events.CodeConflict, "%s is a former name, or another one, of %s in the Roles documents, and whoever has it acts as %s%s", name, user, user, advice)
+		return requestErrorf(events.CodeConflict, "%s is a former name or an alias of %s in the Roles documents, so its holder would act as %s%s", name, user, user, advice)
 	}
 	revoked := s.o.Broker.Revoked(name)
 	if revoked.IsZero() {
@@ -59,10 +59,10 @@ func (s *Service) checkNameReuse(ctx context.Context, name string) error {
 	}
 	id, err := s.findOpenRunWithDecider(ctx, name)
 	if err != nil {
-		return requestErrorf(events.CodeConflict, "%s was revoked on %s, and it is not known whether runs that go on remember the name (%v)%s", name, revoked.Format(time.DateOnly), err, advice)
+		return requestErrorf(events.CodeConflict, "%s was revoked on %s, and it is unknown whether unfinished runs refer to the name (%v)%s", name, revoked.Format(time.DateOnly), err, advice)
 	}
 	if id != "" {
-		return requestErrorf(events.CodeConflict, "%s was revoked on %s and has decided in run %s, which still goes on: whoever has the name would be taken for the same person there%s", name, revoked.Format(time.DateOnly), id, advice)
+		return requestErrorf(events.CodeConflict, "%s was revoked on %s and has decided in run %s, which is still running, so a new holder of the name would count as the same person there%s", name, revoked.Format(time.DateOnly), id, advice)
 	}
 	return nil
 }
@@ -73,7 +73,7 @@ const openRunScanTimeout = 5 * time.Second
 // findOpenRunWithDecider returns an unfinished run in which the named user decided
 // or was delegated a decision, or "".
 func (s *Service) findOpenRunWithDecider(ctx context.Context, name string) (string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, openRunScanTimeout, errors.New("too many go on to look at all of them"))
+	ctx, cancel := context.WithTimeoutCause(ctx, openRunScanTimeout, errors.New("too many unfinished runs to check"))
 	defer cancel()
 	for _, status := range []string{run.StatusWaiting, run.StatusRunning} {
 		for line := range s.o.Index.All(status) {
@@ -124,7 +124,7 @@ func (s *Service) renewCredential(ctx context.Context, who Principal, req events
 func (s *Service) revokeCredential(ctx context.Context, who Principal, req events.RevokePrincipal) (*events.Revoked, error) {
 	own := who.Kind == req.Kind && who.Name == req.Name
 	if own && !slices.ContainsFunc(s.o.Broker.ListPrincipals(), func(p events.Principal) bool { return p.Kind == who.Kind && p.Name != who.Name }) {
-		return nil, requestErrorf(events.CodeConflict, "%s is the only administrator, and nobody could make credentials any more. Make another one first: penstock auth admin add NAME --out NAME.json. "+
+		return nil, requestErrorf(events.CodeConflict, "%s is the only administrator, so nobody could create credentials afterward. Create another one first: penstock auth admin add NAME --out NAME.json. "+
 			"Then: penstock auth admin revoke %s --credential NAME.json", who.Name, who.Name)
 	}
 	if err := s.o.Broker.ForgetPrincipal(req.Kind, req.Name); err != nil {
@@ -152,7 +152,7 @@ const selfRevokeDisconnectDelay = 500 * time.Millisecond
 // rely on it.
 func (s *Service) remainingAccessWarnings(req events.RevokePrincipal) (left []string) {
 	if s.o.Broker.External() {
-		left = append(left, fmt.Sprintf("the engine refuses %s, but the NATS server still lets this user in: remove it from the users in its configuration (nats.conf), then nats-server --signal reload", req.Name))
+		left = append(left, fmt.Sprintf("the engine rejects %s, but the NATS server still accepts this user; remove the user from its configuration (nats.conf), then run nats-server --signal reload", req.Name))
 	}
 	if req.Kind != bus.KindUser && req.Kind != bus.KindAdmin {
 		return left
@@ -160,7 +160,7 @@ func (s *Service) remainingAccessWarnings(req events.RevokePrincipal) (left []st
 	for _, doc := range s.o.Definitions.Current().Roles {
 		for role, r := range doc.Spec.Roles {
 			if slices.Contains(r.Users, req.Name) {
-				left = append(left, fmt.Sprintf("%s still has the role %s in the Roles document %s: take the name out there, and see that enough people are left to approve", req.Name, role, doc.Metadata.Name))
+				left = append(left, fmt.Sprintf("%s still has the role %s in the Roles document %s; remove the name there, and check that enough approvers remain", req.Name, role, doc.Metadata.Name))
 			}
 		}
 	}

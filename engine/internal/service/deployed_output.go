@@ -32,7 +32,7 @@ func (s *Service) readApplicationOutput(ctx context.Context, who Principal, req 
 	}
 	line, _ := s.o.Index.Run(e.Deployed.Run)
 	if !s.runReadFilter(who)(line.Workflow) {
-		return nil, s.readDeniedError(who, workflows.KindWorkflow, line.Workflow, "what runs of "+line.Workflow+" have deployed")
+		return nil, s.readDeniedError(who, workflows.KindWorkflow, line.Workflow, "the output of what "+line.Workflow+" deployed")
 	}
 	if d := s.o.Definitions.Current().Environments[req.Environment]; d != nil {
 		for kind := range d.Spec.Target {
@@ -42,7 +42,7 @@ func (s *Service) readApplicationOutput(ctx context.Context, who Principal, req 
 		}
 	}
 	workers := s.workers.observersOf(req.Environment)
-	unseen := requestErrorf(events.CodeNotFound, "no live worker sees what runs in %s; workers see it for the targets local and docker, on the host where it runs", s.displayName(req.Environment))
+	unseen := requestErrorf(events.CodeNotFound, "no live worker can see what is running in %s; this requires a local or docker target and a worker on the same host", s.displayName(req.Environment))
 	if len(workers) == 0 {
 		return nil, unseen
 	}

@@ -19,12 +19,12 @@ var sameSiteLinkPattern = regexp.MustCompile(`^(#|/$|/[^/\\])`)
 // renderDrawing renders a workflow, or a run on top of its workflow, as SVG.
 func (s *Service) renderDrawing(ctx context.Context, who Principal, req events.Draw) (*events.Drawing, error) {
 	if (req.Workflow == "") == (req.Run == "") {
-		return nil, requestErrorf(events.CodeInvalid, "a drawing is of a workflow or of a run: name one of them")
+		return nil, requestErrorf(events.CodeInvalid, "specify either a workflow or a run to draw")
 	}
 	frame := graph.Frame{Embedded: req.Embedded}
 	if req.Links != "" {
 		if !sameSiteLinkPattern.MatchString(req.Links) {
-			return nil, requestErrorf(events.CodeInvalid, "links must begin with # or with one /, and not as %q does", req.Links)
+			return nil, requestErrorf(events.CodeInvalid, "links must start with # or a single /, not %q", req.Links)
 		}
 		frame.Link = func(state string) string { return req.Links + url.PathEscape(state) }
 	}

@@ -82,10 +82,10 @@ func (l *workerRegistry) describeDrift(environment string, v *events.Environment
 			case l.unchangedFor(w.Worker, environment) < driftGracePeriod, t.Artifact == "" && !matchesDeployment(&t, v):
 				return ""
 			case t.Instances == 0:
-				description = "nothing runs"
+				description = "nothing is running"
 			case !matchesDeployment(&t, v):
 				difference, _ := compareNamedArtifacts(&t, v)
-				description = cmp.Or(difference, events.ShortArtifact(t.Artifact)+" runs instead")
+				description = cmp.Or(difference, events.ShortArtifact(t.Artifact)+" is running instead")
 			case t.Healthy < t.Instances:
 				description = fmt.Sprintf("%d of %d instances healthy", t.Healthy, t.Instances)
 			case t.Changed != "":

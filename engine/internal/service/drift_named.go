@@ -19,7 +19,7 @@ func compareNamedArtifacts(t *events.TargetInfo, v *events.EnvironmentView) (dif
 		case running == "" && t.Run == v.Run: // a worker that made an earlier deployment may not know the name
 			return live.Name + " is not running", true
 		case running != "" && artifactDigest(running) != artifactDigest(live.Artifact):
-			return live.Name + " runs " + events.ShortArtifact(running) + " instead", true
+			return live.Name + " is running " + events.ShortArtifact(running) + " instead", true
 		}
 	}
 	return "", true

@@ -100,10 +100,10 @@ func (s *Service) removedEnvironmentWarnings(changes []events.Definition, known 
 		}
 		v := environmentView(def.Name, s.o.Index.Environment(known(def.Name)))
 		if v.Holder != "" {
-			texts = append(texts, fmt.Sprintf("Environment %s is removed while run %s has it: what the run began there goes on there, and nothing new begins", def.Name, v.Holder))
+			texts = append(texts, fmt.Sprintf("Environment %s is removed while run %s has its lock: work in progress there continues, and nothing new starts", def.Name, v.Holder))
 		}
 		if len(v.Queue) > 0 {
-			texts = append(texts, fmt.Sprintf("Environment %s is removed, and these runs wait for it and fail when their turn comes: %s", def.Name, strings.Join(v.Queue, ", ")))
+			texts = append(texts, fmt.Sprintf("Environment %s is removed, so these runs that wait for it will fail when their turn comes: %s", def.Name, strings.Join(v.Queue, ", ")))
 		}
 	}
 	return texts
@@ -168,7 +168,7 @@ func (s *Service) freeEnvironment(ctx context.Context, who Principal, req events
 		return a, s.environmentNotFound(req.Environment)
 	}
 	if e == nil {
-		return a, requestErrorf(events.CodeConflict, "nobody holds the environment %s", s.displayName(req.Environment))
+		return a, requestErrorf(events.CodeConflict, "environment %s is not locked", s.displayName(req.Environment))
 	}
 	// Without a holder or without permission, the environment itself detects a retry or
 	// denies the command.
@@ -178,7 +178,7 @@ func (s *Service) freeEnvironment(ctx context.Context, who Principal, req events
 			return a, err
 		}
 		if st != nil && !st.Done() {
-			return a, requestErrorf(events.CodeConflict, "run %s holds the environment %s and goes on; cancel it first", h.Run, s.displayName(req.Environment))
+			return a, requestErrorf(events.CodeConflict, "run %s has the lock of environment %s and is still running; cancel it first", h.Run, s.displayName(req.Environment))
 		}
 	}
 	return s.sendCommand(ctx, who, record.Environment, req.Environment, record.Input{ID: who.Name + ":" + req.ID, Kind: record.InEnvFree,
@@ -218,7 +218,7 @@ func notFoundError[T any](kind, name string, defined map[string]T) error {
 	if near != "" {
 		near = "; did you mean " + near + "?"
 	}
-	return requestErrorf(events.CodeNotFound, "there is no %s %q%s", kind, name, near)
+	return requestErrorf(events.CodeNotFound, "%s %q not found%s", kind, name, near)
 }
 
 // checkScopedPermission enforces the stricter permissions of an installation with an

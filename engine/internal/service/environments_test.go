@@ -170,7 +170,7 @@ func TestWhy_ExplainsEveryRecord(t *testing.T) {
 		t.Error("no record explains the environment's rule")
 	}
 	a := s.request(s.admin, events.AdminSubject("admin", events.VerbWhy), events.GetRun{Run: run, At: view.Records + 100})
-	if a.Code != events.CodeNotFound || !strings.Contains(a.Reason, "has the records 1 to") {
+	if a.Code != events.CodeNotFound || !strings.Contains(a.Reason, "has records 1 to") {
 		t.Errorf("a record that there is not: %+v", a)
 	}
 }
@@ -238,7 +238,7 @@ func TestApply_WarnsAboutRunsInRemovedEnvironment(t *testing.T) {
 		var applied events.Applied
 		s.asAdmin(events.VerbApply, events.Apply{ID: "gone", Prune: true, DryRun: dry, Files: []events.SourceFile{{Name: "shop.yaml", Content: without}}}, &applied)
 		if !slices.ContainsFunc(applied.Meaning, func(m events.Meaning) bool {
-			return strings.Contains(m.Text, "Environment shop is removed while run "+run+" has it")
+			return strings.Contains(m.Text, "Environment shop is removed while run "+run+" has its lock")
 		}) {
 			t.Errorf("dry run %v: it means %+v", dry, applied.Meaning)
 		}

@@ -27,7 +27,7 @@ type Partitions interface {
 // newEpoch reports what stopped partitions have lost, or resumes one of them.
 func (s *Service) newEpoch(ctx context.Context, who Principal, req events.NewEpoch) (*events.Epochs, error) {
 	if req.Confirm && (req.Partition == nil || req.Reason == "") {
-		return nil, requestErrorf(events.CodeInvalid, "to let a partition go on takes its number and a reason")
+		return nil, requestErrorf(events.CodeInvalid, "resuming a partition requires its number and a reason")
 	}
 	return s.epochCalls.do(ctx, who.Name, req, func(ctx context.Context) (*events.Epochs, error) { return s.clusterEpochs(ctx, who.Name, req) })
 }
@@ -46,9 +46,9 @@ func (s *Service) clusterEpochs(ctx context.Context, by string, req events.NewEp
 	}
 	switch {
 	case req.Partition != nil && len(list) == 0 && peerErr != nil:
-		return nil, requestErrorf(events.CodeConflict, "it is not known whether partition %d goes on: %v", *req.Partition, peerErr)
+		return nil, requestErrorf(events.CodeConflict, "the status of partition %d is unknown: %v", *req.Partition, peerErr)
 	case req.Partition != nil && len(list) == 0:
-		return nil, requestErrorf(events.CodeConflict, "partition %d is stopped at none of the engines; there is nothing to confirm", *req.Partition)
+		return nil, requestErrorf(events.CodeConflict, "partition %d is not stopped on any engine; there is nothing to confirm", *req.Partition)
 	case peerErr != nil:
 		s.o.Log.Warn("some engines did not report their stopped partitions", "error", peerErr)
 	}
@@ -81,7 +81,7 @@ func (s *Service) inspectOrResumePartition(ctx context.Context, by string, parti
 	v := &audit.Verifier{Log: s.o.Journal, Store: s.o.Audit, Definitions: s.o.Definitions}
 	report, err := v.Partition(ctx, partitionID, time.Time{})
 	if err != nil {
-		return e, fmt.Errorf("partition %d: what is lost cannot be found out: %w", partitionID, err)
+		return e, fmt.Errorf("partition %d: cannot determine what was lost: %w", partitionID, err)
 	}
 	e.Lost, e.Problems = truncateForEvent(describeLostRecords(report.Lost, 0)), report.Problems
 	if !req.Confirm {

@@ -119,16 +119,16 @@ func (s *Service) evalFlag(ctx context.Context, _ Principal, req events.EvalFlag
 func explainVariant(a flags.Answer) string {
 	switch {
 	case a.Off != nil:
-		return "everybody gets it: the flag was " + formatSwitchedOff(a.Off.By, a.Off.Reason)
+		return "all users get this variant because the flag was " + formatSwitchedOff(a.Off.By, a.Off.Reason)
 	case a.Rule > 0:
 		rule := a.Rules[a.Rule-1].When
-		return fmt.Sprintf("%s holds (%s)", rule.Source, rule.Pos)
+		return fmt.Sprintf("%s matches (%s)", rule.Source, rule.Pos)
 	case a.Bucket < 0 && a.Share > 0:
-		return "the flag is released to everybody"
+		return "the flag is released to all users"
 	case a.Bucket < 0:
-		return "the flag is released to nobody"
+		return "the flag is not released to any user"
 	}
-	return fmt.Sprintf("the flag is released to %d %% of the users: the buckets below %d, and this user is in %d", a.Share, a.Share*(flags.Buckets/100), a.Bucket)
+	return fmt.Sprintf("the flag is released to %d%% of users (buckets below %d), and this user is in bucket %d", a.Share, a.Share*(flags.Buckets/100), a.Bucket)
 }
 
 // describeRuleErrors describes the rules before the matching one that cannot be
@@ -142,7 +142,7 @@ func describeRuleErrors(ctx context.Context, a flags.Answer, user flags.User) (t
 			break
 		}
 		if _, err := rule.When.Bool(ctx, map[string]any{"context": user.Context, "now": user.Now}); err != nil {
-			text += "; a rule does not hold: " + err.Error()
+			text += "; a rule was skipped because of an error: " + err.Error()
 		}
 	}
 	return text

@@ -25,7 +25,7 @@ func (s *Service) staleFlagReason(ctx context.Context, cat *workflows.Catalog, d
 	}
 	stored, err := s.o.Definitions.Since(ctx, def.Origin.Digest)
 	if err != nil { // checked again soon
-		s.o.Log.Warn("it is not known since when a flag is defined", "flag", def.Metadata.Name, "error", err)
+		s.o.Log.Warn("cannot determine when a flag was defined", "flag", def.Metadata.Name, "error", err)
 		return ""
 	}
 	if stored.After(since) {
@@ -34,7 +34,7 @@ func (s *Service) staleFlagReason(ctx context.Context, cat *workflows.Catalog, d
 	if since.After(old) {
 		return ""
 	}
-	return fmt.Sprintf("everybody has got %s everywhere since %s: take the flag out of the program, then out of the definitions", variant, since.Format(time.DateOnly))
+	return fmt.Sprintf("all users have had %s in every environment since %s; remove the flag from the application, then from the definitions", variant, since.Format(time.DateOnly))
 }
 
 // uniformVariant returns the variant that all users get in every environment, and
@@ -117,14 +117,14 @@ func (s *Service) staleFlagNames(ctx context.Context) []string {
 func (s *Service) flagChangeWarnings(changes []events.Definition) (texts []string) {
 	cat := s.o.Definitions.Current()
 	for _, def := range changes {
-		what := map[string]string{"removed": "is removed: programs that still ask for it get their own default, and it was given to", "created": "was here before, and is given again to"}[def.Change]
+		what := map[string]string{"removed": "is removed, so applications that still evaluate it get their own default; it was on for", "created": "existed before, and is on again for"}[def.Change]
 		if def.Kind != workflows.KindFlag || what == "" {
 			continue
 		}
 		for _, in := range slices.Sorted(maps.Keys(cat.Environments)) {
 			e := s.o.Index.Environment(cat.Known(workflows.FlagPlace(def.Name, in)))
 			if cat.Called(in) == in && e != nil && e.Flag != nil && e.Flag.Run != "" && e.Flag.Off == nil && e.Flag.Share > 0 {
-				texts = append(texts, fmt.Sprintf("Flag %s %s %d %% of the users in %s", def.Name, what, e.Flag.Share, in))
+				texts = append(texts, fmt.Sprintf("Flag %s %s %d%% of the users in %s", def.Name, what, e.Flag.Share, in))
 			}
 		}
 	}

@@ -49,7 +49,7 @@ func TestFlagOff_IsImmediateAndAudited(t *testing.T) {
 			t.Errorf("%+v", e)
 		}
 	}
-	gets("on", "the flag is released to everybody")
+	gets("on", "the flag is released to all users")
 	off := events.SwitchFlag{ID: "1", Flag: "banner", Environment: "shop", Reason: "it hides the menu"}
 	if a := ask("ben", events.VerbFlagOff, off); a.Code != events.CodeDenied || !strings.HasPrefix(a.Reason, "ben may not switch the flag banner@shop: ") {
 		t.Errorf("ben: %+v", a)
@@ -57,7 +57,7 @@ func TestFlagOff_IsImmediateAndAudited(t *testing.T) {
 	if a := ask("ana", events.VerbFlagOff, off); a.Status != events.StatusApplied {
 		t.Fatalf("ana: %+v", a)
 	}
-	gets("off", "everybody gets it: the flag was switched off by ana: it hides the menu")
+	gets("off", "all users get this variant because the flag was switched off by ana: it hides the menu")
 
 	var list events.Flags
 	s.asAdmin(events.VerbFlags, struct{}{}, &list)
@@ -78,9 +78,9 @@ func TestFlagOff_IsImmediateAndAudited(t *testing.T) {
 
 	s.shutdown() // a restarted engine must know the state before it serves requests
 	s = startTestEngine(t, dir)
-	gets("off", "everybody gets it: the flag was switched off by ana: it hides the menu")
+	gets("off", "all users get this variant because the flag was switched off by ana: it hides the menu")
 	s.asAdmin(events.VerbFlagOn, events.SwitchFlag{ID: "2", Flag: "banner", Environment: "shop"}, nil)
-	gets("on", "the flag is released to everybody")
+	gets("on", "the flag is released to all users")
 	for _, unknown := range []events.SwitchFlag{{ID: "3", Flag: "baner", Environment: "shop"}, {ID: "4", Flag: "banner", Environment: "shopp"}} {
 		if a := s.request(s.admin, events.AdminSubject("admin", events.VerbFlagOff), unknown); a.Code != events.CodeNotFound {
 			t.Errorf("%+v: %+v", unknown, a)
@@ -89,7 +89,7 @@ func TestFlagOff_IsImmediateAndAudited(t *testing.T) {
 	s.asAdmin(events.VerbApply, events.Apply{ID: "5", Files: []events.SourceFile{{Name: "menu.yaml", Content: "apiVersion: penstock/v1\nkind: Flag\nmetadata: {name: menu}\nspec: {targeting: [{when: context.plam == 1, variant: on}]}\n"}}}, nil)
 	var e events.FlagEvaluation
 	s.asAdmin(events.VerbFlagEval, events.EvalFlag{Flag: "menu", Environment: "shop", Context: map[string]any{"plan": 1}}, &e)
-	if want := `the flag is released to nobody; a rule does not hold: menu.yaml:4:27: "context.plam == 1": no such key: plam`; e.Why != want {
+	if want := `the flag is not released to any user; a rule was skipped because of an error: menu.yaml:4:27: "context.plam == 1": no such key: plam`; e.Why != want {
 		t.Errorf("it says %q, want %q", e.Why, want)
 	}
 }
@@ -99,10 +99,10 @@ func TestNotFound_SuggestsSimilarName(t *testing.T) {
 	s := startTestEngine(t, t.TempDir())
 	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "banner.yaml", Content: bannerFlagYAML}}}, nil)
 	li := s.connect(s.addPrincipal("user", "li", ""))
-	if a := s.request(li, events.UserSubject("li", events.VerbFlagOff), events.SwitchFlag{ID: "1", Flag: "baner", Environment: "shop"}); a.Reason != `there is no flag "baner"; did you mean banner?` {
+	if a := s.request(li, events.UserSubject("li", events.VerbFlagOff), events.SwitchFlag{ID: "1", Flag: "baner", Environment: "shop"}); a.Reason != `flag "baner" not found; did you mean banner?` {
 		t.Errorf("a flag that there is not: %+v", a)
 	}
-	if a := s.request(li, events.UserSubject("li", events.VerbEnvOutput), events.ReadDeployed{Environment: "stagin"}); a.Reason != `there is no environment "stagin"; did you mean staging?` {
+	if a := s.request(li, events.UserSubject("li", events.VerbEnvOutput), events.ReadDeployed{Environment: "stagin"}); a.Reason != `environment "stagin" not found; did you mean staging?` {
 		t.Errorf("an environment that there is not: %+v", a)
 	}
 }

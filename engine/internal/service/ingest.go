@@ -39,7 +39,7 @@ func (s *Service) Ingest(ctx context.Context, publisher string, ev *events.Event
 		return requestErrorf(events.CodeInvalid, "event %q: %v", ev.ID, err)
 	}
 	if len(p) > events.MaxEventSize {
-		return requestErrorf(events.CodeInvalid, "event %q has %d bytes in structured JSON, at most %d are accepted", ev.ID, len(p), events.MaxEventSize)
+		return requestErrorf(events.CodeInvalid, "event %q is %d bytes in structured JSON, but the limit is %d", ev.ID, len(p), events.MaxEventSize)
 	}
 	m := &nats.Msg{Subject: events.IngressSubject(events.DefaultTenant, publisher, ev.Subject, ev.Type), Data: p,
 		Header: nats.Header{"Content-Type": {events.ContentType}}}

@@ -116,7 +116,7 @@ func (s *Service) readLastRecord(ctx context.Context, line index.Line) (events.R
 		return events.RunView{}, nil, nil
 	}
 	if err != nil {
-		return events.RunView{}, nil, fmt.Errorf("run %s cannot be read: %w", line.ID, err)
+		return events.RunView{}, nil, fmt.Errorf("cannot read run %s: %w", line.ID, err)
 	}
 	r, state, err := decodeRunRecord(e.Data)
 	if err != nil { // its partition is stopped, which is reported elsewhere

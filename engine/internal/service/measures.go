@@ -38,7 +38,7 @@ func (s *Service) newMeasuresQuery(req events.ReadMeasures) (q measures.Query, e
 	now, cat := s.Now(), s.o.Definitions.Current()
 	q = measures.Query{From: req.From, To: req.To, ByWeek: req.By != "", Environment: req.Environment, Service: req.Service, Places: map[string]measures.Place{}}
 	if q.Zone, err = workflows.Zone(req.Zone); err != nil || req.Zone == "Local" {
-		return q, requestErrorf(events.CodeInvalid, "there is no time zone %q; write one such as Europe/Stockholm", req.Zone)
+		return q, requestErrorf(events.CodeInvalid, "unknown time zone %q; use a name such as Europe/Stockholm", req.Zone)
 	}
 	if q.To.IsZero() || q.To.After(now) {
 		q.To = now
@@ -50,7 +50,7 @@ func (s *Service) newMeasuresQuery(req events.ReadMeasures) (q measures.Query, e
 		q.From = oldest
 	}
 	if !q.From.Before(q.To) {
-		return q, requestErrorf(events.CodeInvalid, "the period ends before it begins, or more than %d days ago", maxMeasuresAge/(24*time.Hour))
+		return q, requestErrorf(events.CodeInvalid, "the period ends before it starts, or more than %d days ago", maxMeasuresAge/(24*time.Hour))
 	}
 	service := req.Service == ""
 	for _, id := range s.o.Index.Environments(cat) {

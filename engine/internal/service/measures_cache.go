@@ -155,7 +155,7 @@ func (s *Service) measureRun(ctx context.Context, kv jetstream.KeyValue, line in
 		_, err = kv.Put(ctx, events.Token(r.ID), p)
 	}
 	if err != nil && ctx.Err() == nil { // for example, the store is full; the result is still usable
-		s.o.Log.Debug("what counts of a run for measures is not kept", "run", r.ID, "error", err)
+		s.o.Log.Debug("could not cache the DORA metrics of a run", "run", r.ID, "error", err)
 	}
 	return r, ctx.Err()
 }
@@ -174,7 +174,7 @@ func (s *Service) KeepMeasures(ctx context.Context) {
 	for wait := measureBatchDelay; repeat.Pause(ctx, wait); {
 		_, pending, err := s.loadMeasuredRuns(ctx, time.Now().Add(measureBatchDuration))
 		if err != nil && ctx.Err() == nil && !errors.Is(err, context.DeadlineExceeded) {
-			s.o.Log.Warn("could not read measures of runs; retrying", "error", err)
+			s.o.Log.Warn("could not compute the DORA metrics of runs; retrying", "error", err)
 		}
 		if wait = measureInterval; err != nil || pending > 0 {
 			wait = measureBatchDelay

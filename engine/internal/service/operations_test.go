@@ -18,7 +18,7 @@ func TestHandle_DeniesWrongPrincipalKind(t *testing.T) {
 		}
 		for _, kind := range kinds {
 			a := s.Handle(t.Context(), Principal{Kind: kind, Name: "marta", Groups: []string{}}, o.Verb, nil)
-			if a.Code != events.CodeDenied || !strings.Contains(a.Reason, "marta is a "+kind) {
+			if a.Code != events.CodeDenied || !strings.Contains(a.Reason, "marta has a credential of kind "+kind) {
 				t.Errorf("%s asks %s: %+v", kind, o.Verb, a)
 			}
 		}

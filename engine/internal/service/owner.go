@@ -28,14 +28,14 @@ func (s *Service) setOwner(ctx context.Context, who Principal, req events.NameOw
 		return s.principalRoles(s.principalByName(name), c)
 	}})
 	if err != nil {
-		return nil, s.wrapStoreFull("the installation belongs to whom it did", err)
+		return nil, s.wrapStoreFull("the owner was not changed", err)
 	}
 	out := events.OwnerNamed{Owner: source, Before: before, Changes: named.Changes, DryRun: req.DryRun}
 	if !req.DryRun {
 		s.auditOwnerChange(ctx, who, out)
 		s.afterApply(ctx, Delivery{By: who.Name}, named.Applied)
 		if err := s.o.Changed(ctx); err != nil { // even if only the owner changed
-			s.o.Log.Warn("the new owner is not known everywhere yet", "error", err)
+			s.o.Log.Warn("some engines have not seen the new owner yet", "error", err)
 		}
 	}
 	return &out, nil
@@ -71,7 +71,7 @@ func (s *Service) resolveSource(ctx context.Context, name string) (string, error
 		}
 	}
 	slices.Sort(known)
-	return "", requestErrorf(events.CodeNotFound, "no definitions come from %q; an owner can be: %s", name, strings.Join(slices.Compact(known), ", "))
+	return "", requestErrorf(events.CodeNotFound, "source %q not found; the owner must be one of: %s", name, strings.Join(slices.Compact(known), ", "))
 }
 
 // TakeOver makes a watched source the owner of the installation, if may still
@@ -81,7 +81,7 @@ func (s *Service) TakeOver(ctx context.Context, source string, may func() bool) 
 	if err != nil || before == nil {
 		return err
 	}
-	s.o.Log.Info("a source of definitions owns the installation", "owner", source, "before", *before)
+	s.o.Log.Info("a source of definitions now owns the installation", "owner", source, "before", *before)
 	s.auditOwnerChange(ctx, Principal{Name: source}, events.OwnerNamed{Owner: source, Before: *before})
 	return nil
 }

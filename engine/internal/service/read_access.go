@@ -72,7 +72,7 @@ func documentKindAndName(d events.DefinitionText) (kind, name string) {
 func redactConfiguration(d *events.DefinitionText) bool {
 	text, err := parse.Annotate(parse.Document{Kind: workflows.KindEnvironment, Name: d.Name, Source: []byte(d.Text)},
 		[]workflows.Edit{{Path: "spec", Drop: []string{"target", "config", "secrets"},
-			Above: []string{"target, config and secrets are for those who may read runs that enter it"}}})
+			Above: []string{"target, config and secrets are visible only to users who may read runs that deploy here"}}})
 	if err != nil {
 		return false
 	}

@@ -45,7 +45,7 @@ func (p eventPosition) lastReadSeq() uint64 {
 }
 
 // errNeedAuditLog means that the requested records are only in the audit log.
-var errNeedAuditLog = errors.New("the audit log has it")
+var errNeedAuditLog = errors.New("the records are only in the audit log")
 
 // readRunEvents returns the events of a run from its records. The cost depends only
 // on the size of the run, and these events never expire.

@@ -22,7 +22,7 @@ func (s *Service) createRun(ctx context.Context, who Principal, req events.Start
 	start := record.Start{Run: record.Derive("start", who.Kind, who.Name, req.ID, req.Workflow), Workflow: req.Workflow, Inputs: inputs, Text: true}
 	if wf := s.o.Definitions.Current().Workflows[req.Workflow]; wf != nil {
 		if missing := run.MissingSecrets(wf, inputs); len(missing) > 0 {
-			return nil, missingSecretsError("workflow "+req.Workflow+" needs secret inputs", missing)
+			return nil, missingSecretsError("workflow "+req.Workflow+" requires secret inputs", missing)
 		}
 		hidden, err := s.maskSecretInputs(ctx, who, workflows.ActRunStart, start.Run, wf, start.Inputs)
 		if err != nil {
@@ -73,7 +73,7 @@ func (s *Service) loadRun(ctx context.Context, id string) (*run.State, int64, ru
 		}
 	}
 	if st == nil {
-		return nil, 0, run.Definitions{}, requestErrorf(events.CodeNotFound, "there is no run %s", id)
+		return nil, 0, run.Definitions{}, requestErrorf(events.CodeNotFound, "run %s not found", id)
 	}
 	d, err := s.Definitions(st.Catalog, s.o.Definitions.Current().Digest, st.Workflow)
 	return st, v, d.For(st), err
@@ -155,9 +155,9 @@ func (s *Service) resolveRun(ctx context.Context, prefix string) (index.Line, er
 	id, matches := s.o.Index.Resolve(prefix)
 	switch {
 	case prefix == "":
-		return index.Line{}, requestErrorf(events.CodeInvalid, "the request names no run")
+		return index.Line{}, requestErrorf(events.CodeInvalid, "a run ID is required")
 	case matches > 1:
-		return index.Line{}, requestErrorf(events.CodeInvalid, "%d runs begin with %q; give more of the id", matches, prefix)
+		return index.Line{}, requestErrorf(events.CodeInvalid, "%d runs start with %q; use more characters of the ID", matches, prefix)
 	case matches == 1:
 		line, _ := s.o.Index.Run(id)
 		return line, nil
@@ -169,7 +169,7 @@ func (s *Service) resolveRun(ctx context.Context, prefix string) (index.Line, er
 // another engine has just started it, or it finished so long ago that only the audit
 // log has it.
 func (s *Service) findUnindexedRun(ctx context.Context, id string) (index.Line, error) {
-	notFound := requestErrorf(events.CodeNotFound, "there is no run %q", id)
+	notFound := requestErrorf(events.CodeNotFound, "run %q not found", id)
 	if !record.IsDerived(id) {
 		return index.Line{}, notFound
 	}
@@ -213,7 +213,7 @@ func (s *Service) loadArchivedRun(ctx context.Context, id string) (*run.State, i
 func (s *Service) resolveMutableRun(ctx context.Context, prefix string) (index.Line, error) {
 	line, err := s.resolveRun(ctx, prefix)
 	if err == nil && line.Archived {
-		err = requestErrorf(events.CodeConflict, "run %s ended long ago, and only the audit log has it: it can be read, and nothing can be done with it any more; penstock run %s starts a new one", line.ID, line.Workflow)
+		err = requestErrorf(events.CodeConflict, "run %s is archived in the audit log and is read-only; start a new run with penstock run %s", line.ID, line.Workflow)
 	}
 	return line, err
 }

@@ -38,7 +38,7 @@ func (s *Service) maskSecretInputs(ctx context.Context, who Principal, action, i
 	}
 	for mask, value := range values {
 		if err := s.o.Secrets.Put(ctx, id, mask, value); err != nil {
-			return nil, s.wrapStoreFull("nothing was begun", err)
+			return nil, s.wrapStoreFull("nothing was started", err)
 		}
 	}
 	return hidden, nil
@@ -65,7 +65,7 @@ func (s *Service) retryRun(ctx context.Context, who Principal, req events.RetryR
 	}
 	gone := run.SecretsToRetry(d, st, req.From)
 	if gone = slices.DeleteFunc(gone, func(name string) bool { return req.Secrets[name] != "" }); len(gone) > 0 {
-		return a, missingSecretsError("the values of secret inputs are gone when a run has ended, and it needs these again", gone)
+		return a, missingSecretsError("secret inputs are deleted when a run ends; provide these again", gone)
 	}
 	given := record.Values{}
 	for name, value := range req.Secrets {
@@ -98,7 +98,7 @@ func (s *Service) withTaskSecrets(who Principal, req events.StartRequest, grant 
 				defer cancel()
 				if err := s.addTaskSecrets(ctx, who, req, &a); err != nil {
 					s.o.Log.Error("cannot send a worker the secret inputs of its task yet", "run", req.Run, "error", err)
-					a = events.Answer{Status: events.StatusBusy, Reason: "the secret inputs of the task cannot be read now", RetryAfter: 1000}
+					a = events.Answer{Status: events.StatusBusy, Reason: "cannot read the secret inputs of the task right now", RetryAfter: 1000}
 				}
 				reply(a)
 			}()

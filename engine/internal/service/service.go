@@ -201,14 +201,14 @@ func (s *Service) handleAsync(ctx context.Context, who Principal, verb string, b
 func (s *Service) dispatch(ctx context.Context, who Principal, verb string, body []byte) (a events.Answer, deferred deferredAnswer) {
 	defer func() {
 		if p := recover(); p != nil {
-			s.o.Log.Error("cannot answer a request", "verb", verb, "by", who.Name, "panic", p, "stack", string(debug.Stack()))
-			a = events.Answer{Status: events.StatusError, Code: events.CodeInternal, Reason: fmt.Sprintf("the engine cannot answer %s: %v", verb, p)}
+			s.o.Log.Error("a request handler panicked", "verb", verb, "by", who.Name, "panic", p, "stack", string(debug.Stack()))
+			a = events.Answer{Status: events.StatusError, Code: events.CodeInternal, Reason: fmt.Sprintf("internal error while handling %s: %v", verb, p)}
 			deferred = nil
 		}
 	}()
 	o := operationsByVerb[verb]
 	if o == nil {
-		return errorToAnswer(requestErrorf(events.CodeNotFound, "there is no verb %q", verb)), nil
+		return errorToAnswer(requestErrorf(events.CodeNotFound, "unknown verb %q", verb)), nil
 	}
 	who = s.withGroups(who)
 	if err := s.authorizeOperation(who, o); err != nil {
@@ -240,10 +240,10 @@ func errorToAnswer(err error) events.Answer {
 		return persistentBusyToError(owner.Answer)
 	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
-		return events.Answer{Status: events.StatusBusy, Reason: "no answer in time; repeat with the same id"}
+		return events.Answer{Status: events.StatusBusy, Reason: "the request timed out; retry with the same ID"}
 	}
 	if isTransient(err) {
-		return events.Answer{Status: events.StatusBusy, Reason: "the store does not answer; repeat with the same id: " + err.Error(), RetryAfter: 1000}
+		return events.Answer{Status: events.StatusBusy, Reason: "the store is not responding; retry with the same ID: " + err.Error(), RetryAfter: 1000}
 	}
 	return events.Answer{Status: events.StatusError, Code: events.CodeInternal, Reason: err.Error()}
 }
@@ -266,7 +266,7 @@ func (s *Service) wrapStoreFull(consequence string, err error) error {
 	if why := s.o.Broker.Full(); why != nil {
 		err = why
 	}
-	return requestErrorf(events.CodeFull, "the store takes no more, and %s: %v", consequence, err)
+	return requestErrorf(events.CodeFull, "the store is full, so %s: %v", consequence, err)
 }
 
 // parseRequest decodes and validates a request, and resolves its environment name.
@@ -282,7 +282,7 @@ func (s *Service) parseRequest(who Principal, body []byte, req any) error {
 		return err
 	}
 	if err := events.KeysOnce(body); err != nil {
-		return requestErrorf(events.CodeInvalid, "the request is not clear: %v", err)
+		return requestErrorf(events.CodeInvalid, "the request is ambiguous: %v", err)
 	}
 	if at := reflect.ValueOf(req).Elem().FieldByName("Environment"); at.Kind() == reflect.String { // accept any of the environment's names
 		at.SetString(s.o.Definitions.Current().Known(at.String()))
@@ -301,13 +301,13 @@ func (s *Service) decodeAndValidate(body []byte, req any) error {
 		body = []byte("{}")
 	}
 	if err := events.DecodeJSON(body, req); err != nil {
-		return requestErrorf(events.CodeInvalid, "the request is not the JSON that is asked for: %v", err)
+		return requestErrorf(events.CodeInvalid, "invalid JSON in the request: %v", err)
 	}
 	err := s.validate.Struct(req)
 	var fields validator.ValidationErrors
 	if errors.As(err, &fields) {
 		f := fields[0]
-		return requestErrorf(events.CodeInvalid, "the request's field %s does not satisfy %q", f.Field(), f.ActualTag()+cmp.Or(prefixIfSet("=", f.Param()), ""))
+		return requestErrorf(events.CodeInvalid, "request field %s does not satisfy %q", f.Field(), f.ActualTag()+cmp.Or(prefixIfSet("=", f.Param()), ""))
 	}
 	return nil
 }

@@ -47,7 +47,7 @@ func (s *Service) auditFailedSignIn(claimed string, why error) {
 func (s *Service) createSignInLink(ctx context.Context, who Principal, _ emptyRequest) (*events.SignInLink, error) {
 	at := s.o.Info(ctx).HTTP
 	if at == "" {
-		return nil, requestErrorf(events.CodeConflict, "this server has no web console: it runs with --http none")
+		return nil, requestErrorf(events.CodeConflict, "this server has no web console because it runs with --http none")
 	}
 	link, err := s.o.Broker.BeginSession(who.Kind, who.Name, events.Session{For: events.SessionLink, By: broker.ByCredential})
 	if err != nil {
@@ -61,7 +61,7 @@ func (s *Service) createSignInLink(ctx context.Context, who Principal, _ emptyRe
 // listSessions returns the active sessions.
 func (s *Service) listSessions(_ context.Context, who Principal, req events.ListSessions) (*events.Sessions, error) {
 	if req.Name != "" && req.Name != who.Name && who.Kind != bus.KindAdmin {
-		return nil, requestErrorf(events.CodeDenied, "only an administrator may see the sessions of others, and %s is a %s", who.Name, who.Kind)
+		return nil, requestErrorf(events.CodeDenied, "only an administrator may see the sessions of other users, and %s is a %s", who.Name, who.Kind)
 	}
 	return &events.Sessions{Sessions: s.visibleSessions(who, req.Name)}, nil
 }
@@ -91,7 +91,7 @@ func (s *Service) endSession(ctx context.Context, who Principal, req events.EndS
 		out.Sessions = append(out.Sessions, ended...)
 	}
 	if len(out.Sessions) == 0 {
-		return nil, requestErrorf(events.CodeNotFound, "no such session goes on among those that %s may end; penstock auth session list shows them", who.Name)
+		return nil, requestErrorf(events.CodeNotFound, "no active session found that %s may end; list sessions with penstock auth session list", who.Name)
 	}
 	s.o.CredentialsChanged(ctx, nil)
 	return &out, nil
@@ -118,7 +118,7 @@ func (s *Service) Login(ctx context.Context, who Login, agent string) (secret st
 // has authenticated.
 func (s *Service) LoginCommand(ctx context.Context, who Login, agent string) (c bus.Credential, err error) {
 	if s.o.Broker.External() {
-		return c, requestErrorf(events.CodeConflict, "the command line speaks to a NATS server that has users of its own here, so it needs a credential of one of them")
+		return c, requestErrorf(events.CodeConflict, "this installation uses an external NATS server with its own users, so the CLI needs the credential of one of those users")
 	}
 	in, err := s.beginOIDCSession(ctx, who, events.SessionCommand, agent)
 	if err != nil {
@@ -132,7 +132,7 @@ func (s *Service) beginOIDCSession(ctx context.Context, who Login, purpose, agen
 	exactly, named := cat.UserByIdentity(oidcIdentityPrefix+who.Subject), cat.UserByIdentity(oidcIdentityPrefix+who.Name)
 	name := cmp.Or(exactly, named, s.o.Broker.OfLogin(of), who.Name)
 	if person := cat.Person(name); person != name {
-		err = fmt.Errorf("%s is another name of %s in the Roles documents; an administrator lists '%s%s' there, too", name, person, oidcIdentityPrefix, who.Name)
+		err = fmt.Errorf("%s is an alias of %s in the Roles documents; ask an administrator to also list '%s%s' there", name, person, oidcIdentityPrefix, who.Name)
 		s.auditFailedSignIn(who.Name, err)
 		return in, err
 	}

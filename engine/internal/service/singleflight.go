@@ -66,7 +66,7 @@ func (r *singleflight[T]) runCall(ctx context.Context, key [32]byte, w *singlefl
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			w.err = requestErrorf(events.CodeInternal, "the engine cannot carry out the request: %v", p)
+			w.err = requestErrorf(events.CodeInternal, "internal error while handling the request: %v", p)
 		}
 		if close(w.done); r.noResultCache || w.err != nil { // errors are not cached, because a retry may succeed
 			forget()

@@ -15,7 +15,7 @@ import (
 func (s *Service) setSinkConnection(ctx context.Context, who Principal, req *events.SetConnection) (*events.ConnectionSet, error) {
 	c, err := s.o.Connections.Get(cmp.Or(req.Name, req.Kind))
 	if err == nil && c.Kind != req.Kind {
-		return nil, requestErrorf(events.CodeConflict, "the connection %s is one to %s: choose another name for this one", c.Name, c.Kind)
+		return nil, requestErrorf(events.CodeConflict, "connection %s already exists with kind %s; choose another name", c.Name, c.Kind)
 	}
 	secrets := maps.Clone(req.Secrets)
 	if len(secrets) == 0 && (req.URL == "" || req.URL == c.URL) { // do not send the stored secret to another URL
@@ -23,10 +23,10 @@ func (s *Service) setSinkConnection(ctx context.Context, who Principal, req *eve
 	}
 	c = connect.Connection{Name: cmp.Or(req.Name, req.Kind), Kind: req.Kind, URL: cmp.Or(req.URL, c.URL), By: who.Name, At: s.Now(), Secrets: secrets}
 	if c.URL == "" {
-		return nil, requestErrorf(events.CodeInvalid, "CDEvents need an address that takes them: penstock connect cdevents --url URL")
+		return nil, requestErrorf(events.CodeInvalid, "a CDEvents connection requires a URL; use penstock connect cdevents --url URL")
 	}
 	if to, err := url.Parse(c.URL); err != nil || to.Host == "" || to.Scheme != "https" && to.Scheme != "http" {
-		return nil, requestErrorf(events.CodeInvalid, "CDEvents are posted to an address that begins with https:// or http://, not %q", c.URL)
+		return nil, requestErrorf(events.CodeInvalid, "the CDEvents URL must start with https:// or http://, not %q", c.URL)
 	}
 	if err := cmp.Or(validateConnectionSecrets(&c), (&connect.Sink{Connection: c}).Check()); err != nil {
 		return nil, requestErrorf(events.CodeInvalid, "%v", err)

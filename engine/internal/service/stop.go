@@ -23,14 +23,14 @@ func (s *Service) stopEnvironment(ctx context.Context, who Principal, req events
 	case e == nil || e.Deployed == nil || e.Deployed.Artifact == "":
 		return nil, requestErrorf(events.CodeConflict, "nothing is deployed in %s", s.displayName(req.Environment))
 	case cat.Environments[req.Environment] == nil:
-		return nil, requestErrorf(events.CodeConflict, "the definition of environment %s is gone, and with it where it is; put it in force again until this is done", s.displayName(req.Environment))
+		return nil, requestErrorf(events.CodeConflict, "environment %s is no longer defined, so its target is unknown; apply its definition again, then retry", s.displayName(req.Environment))
 	}
 	st, _, d, err := s.loadRun(ctx, e.Deployed.Run)
 	if err != nil {
 		return nil, err
 	}
 	if !s.hasPermission(who, workflows.ActRunRetry, workflows.RunOf(d.Workflow)) {
-		return nil, requestErrorf(events.CodeDenied, "%s may not stop what %s deploys: it takes the permission %s", who.Name, st.Workflow, workflows.ActRunRetry)
+		return nil, requestErrorf(events.CodeDenied, "%s may not stop what %s deploys: that requires the permission %s", who.Name, st.Workflow, workflows.ActRunRetry)
 	}
 	effect, _ := replacedDeployment{deployment: e.Deployed}.findEffect(st, e.Name)
 	req.Environment = s.displayName(req.Environment)
@@ -66,7 +66,7 @@ func deploymentPool(w *workflows.Workflow, e *run.Effect) string {
 // reports it in its outputs.
 func newStopWorkflow(artifact, pool, name string, req events.StopEnvironment) ([]byte, error) {
 	if strings.Contains(artifact, "${{") {
-		return nil, requestErrorf(events.CodeConflict, "what is deployed in %s has a name that cannot be written into a workflow: %q", req.Environment, artifact)
+		return nil, requestErrorf(events.CodeConflict, "the artifact deployed in %s has a name that cannot be used in a workflow: %q", req.Environment, artifact)
 	}
 	action := "stop"
 	if req.Remove {

@@ -75,7 +75,7 @@ func (p streamScan) run(ctx context.Context, take func(jetstream.Msg, uint64) (b
 			n++
 			meta, err := m.Metadata()
 			if err == nil && meta.Sequence.Consumer != scanned+1 { // a message was lost in transit
-				err = fmt.Errorf("a message of %s was lost on its way; ask again", p.stream)
+				err = fmt.Errorf("a message from %s was lost in transit; try again", p.stream)
 			}
 			wanted := false
 			if err == nil && taken < p.limit {
@@ -128,7 +128,7 @@ func (s *Service) acquireLongPoll(who Principal, wait time.Duration) (release fu
 	if release, ok := s.longPolls.tryAcquire(who.Kind + ":" + who.Name); ok {
 		return release, nil
 	}
-	return nil, busyErrorf(1000, "too many requests of %s wait for something new (at most %d, %d of all): ask without waiting, or later", who.Name, maxWaitersPerPrincipal, maxWaitersTotal)
+	return nil, busyErrorf(1000, "too many requests from %s are waiting for new data (the limit is %d per caller and %d in total); retry later or without waiting", who.Name, maxWaitersPerPrincipal, maxWaitersTotal)
 }
 
 func (s *Service) readTaskOutput(ctx context.Context, who Principal, req events.ReadOutput) (*events.Output, error) {

@@ -166,7 +166,7 @@ func TestRecordsPage_SplitsBySize(t *testing.T) {
 
 func TestEncodeAnswer_ReplacesOversizedResponse(t *testing.T) {
 	p := encodeAnswer(events.Answer{Status: events.StatusApplied, Result: []byte(`"` + strings.Repeat("x", 2000) + `"`)}, 1000)
-	if !strings.Contains(string(p), `"code":"invalid"`) || !strings.Contains(string(p), "ask for less") || len(p) > 1000 {
+	if !strings.Contains(string(p), `"code":"invalid"`) || !strings.Contains(string(p), "request less data") || len(p) > 1000 {
 		t.Errorf("%s", p)
 	}
 }

@@ -92,7 +92,7 @@ func (s *Service) verifyAudit(ctx context.Context, who Principal, req events.Ver
 	}
 	job := s.verifications.startOrJoin(ctx, what+" "+req.ID, verify)
 	if job == nil {
-		return nil, busyErrorf(500, "another verification is under way; try again when it is over")
+		return nil, busyErrorf(500, "another verification is in progress; try again when it has finished")
 	}
 	wait := defaultVerifyWait
 	if req.Wait > 0 {
@@ -101,7 +101,7 @@ func (s *Service) verifyAudit(ctx context.Context, who Principal, req events.Ver
 	select {
 	case <-job.done:
 	case <-time.After(wait):
-		return nil, busyErrorf(500, "the verification is under way; ask again for its result")
+		return nil, busyErrorf(500, "the verification is in progress; ask again for its result")
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -53,14 +53,14 @@ func (s *Service) explainRecord(ctx context.Context, who Principal, req events.G
 		return nil, err
 	}
 	if n < 1 || n > int64(len(list)) {
-		return nil, requestErrorf(events.CodeNotFound, "run %s has the records 1 to %d, and no %d", id, len(list), n)
+		return nil, requestErrorf(events.CodeNotFound, "run %s has records 1 to %d; record %d not found", id, len(list), n)
 	}
 	r, st, err := decodeRunRecord(list[n-1].Data)
 	if err != nil {
 		return nil, err
 	}
 	if r.V != n {
-		return nil, requestErrorf(events.CodeNotFound, "records of run %s are missing; penstock audit verify %s tells more", id, id)
+		return nil, requestErrorf(events.CodeNotFound, "records of run %s are missing; see penstock audit verify %s for details", id, id)
 	}
 	d, err := s.Definitions(st.Catalog, r.Catalog, st.Workflow)
 	if err != nil {

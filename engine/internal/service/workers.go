@@ -55,18 +55,18 @@ const (
 func limitResultSize(r events.Result) (*events.Result, error) {
 	outputs, err := json.Marshal(r.Outputs)
 	if err != nil {
-		return nil, requestErrorf(events.CodeInvalid, "the outputs of the result: %v", err)
+		return nil, requestErrorf(events.CodeInvalid, "cannot encode the outputs of the result: %v", err)
 	}
 	whole, err := json.Marshal(r)
 	if err != nil {
-		return nil, requestErrorf(events.CodeInvalid, "the result: %v", err)
+		return nil, requestErrorf(events.CodeInvalid, "cannot encode the result: %v", err)
 	}
 	if len(outputs) <= maxOutputsBytes && len(whole) <= maxResultBytes {
 		return &r, nil
 	}
 	if r.Outcome == events.Succeeded || r.Error == nil {
 		return &events.Result{Outcome: successToFailure(r.Outcome), Error: &events.TaskError{Code: "result_too_large",
-			Message: fmt.Sprintf("the result has %d bytes, of which the outputs are %d, and at most %d and %d are recorded; put large things into an artifact",
+			Message: fmt.Sprintf("the result is too large: %d bytes with %d bytes of outputs, but the limits are %d and %d; store large data in an artifact",
 				len(whole), len(outputs), maxResultBytes, maxOutputsBytes)}}, nil
 	}
 	return &events.Result{Outcome: r.Outcome, Error: &events.TaskError{Code: truncateUTF8(r.Error.Code, 100), Message: truncateUTF8(r.Error.Message, maxErrorMessageBytes),

@@ -114,7 +114,7 @@ func (s *Store) getDecrypted(ctx context.Context, key string) (value []byte, fou
 		return nil, false, err
 	}
 	if value, err = s.aead.Open(nil, nil, e.Value(), []byte(key)); err != nil {
-		return nil, false, fmt.Errorf("it is not what was stored: %w", err)
+		return nil, false, fmt.Errorf("cannot decrypt the stored value: %w", err)
 	}
 	return value, true, nil
 }
@@ -122,7 +122,7 @@ func (s *Store) getDecrypted(ctx context.Context, key string) (value []byte, fou
 // Put stores the value of a mask until the run has finished.
 func (s *Store) Put(ctx context.Context, id, mask, value string) error {
 	if err := s.putEncrypted(ctx, runValueKey(id, mask), []byte(value)); err != nil {
-		return fmt.Errorf("keep a secret input of run %s: %w", id, err)
+		return fmt.Errorf("store a secret input of run %s: %w", id, err)
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (s *Store) Get(ctx context.Context, id string, masks []string) (map[string]
 	for _, mask := range masks {
 		value, found, err := s.getDecrypted(ctx, runValueKey(id, mask))
 		if err != nil {
-			return nil, fmt.Errorf("a secret input of run %s: %w", id, err)
+			return nil, fmt.Errorf("read a secret input of run %s: %w", id, err)
 		}
 		if found {
 			values[mask] = string(value)
@@ -145,7 +145,7 @@ func (s *Store) Get(ctx context.Context, id string, masks []string) (map[string]
 // PutNamed stores a value that belongs to no run under a name, until it is removed.
 func (s *Store) PutNamed(ctx context.Context, name string, value []byte) error {
 	if err := s.putEncrypted(ctx, namedValuePrefix+name, value); err != nil {
-		return fmt.Errorf("keep the secrets of %s: %w", name, err)
+		return fmt.Errorf("store the secrets of %s: %w", name, err)
 	}
 	return nil
 }
@@ -154,7 +154,7 @@ func (s *Store) PutNamed(ctx context.Context, name string, value []byte) error {
 func (s *Store) GetNamed(ctx context.Context, name string) ([]byte, error) {
 	value, _, err := s.getDecrypted(ctx, namedValuePrefix+name)
 	if err != nil {
-		return nil, fmt.Errorf("the secrets of %s: %w", name, err)
+		return nil, fmt.Errorf("read the secrets of %s: %w", name, err)
 	}
 	return value, nil
 }
