@@ -192,7 +192,10 @@ type RunView struct {
 	// Decisions are the decisions on the completed approvals and on the open one. They
 	// are also set in responses to run.why.
 	Decisions []DecisionView `json:"decisions,omitempty"`
-	Source    *RunSource     `json:"source,omitempty"` // the commit that the run is for, if known
+	// Actions are the requests that the caller is allowed to make and that apply to
+	// the run now. They are set only in responses to run.get and run.why.
+	Actions []string   `json:"actions,omitempty"`
+	Source  *RunSource `json:"source,omitempty"` // the commit that the run is for, if known
 }
 
 // RunSource is the commit that a run is for: the one that it built, or the one named

@@ -232,7 +232,7 @@ func (x *step) evaluateAnalysis(t *Task) {
 }
 
 func (x *step) analysisError(t *Task, why []string) *events.TaskError {
-	return &events.TaskError{Code: "analysis_failed", Message: "analysis failed" + x.atStep(t) + ": " + joinWithSemicolons(why)}
+	return &events.TaskError{Code: "analysis_failed", Message: "analysis failed" + x.stepPositionText(t) + ": " + joinWithSemicolons(why)}
 }
 
 // endAnalysisInconclusive ends a deployment without rolling it back, so that a user
@@ -240,7 +240,7 @@ func (x *step) analysisError(t *Task, why []string) *events.TaskError {
 func (x *step) endAnalysisInconclusive(t *Task, why []string) {
 	x.stopSamples(t)
 	x.emitAnalysisResult(t, events.Inconclusive, why)
-	x.endTask(t, events.Inconclusive, nil, &events.TaskError{Code: "analysis_inconclusive", Message: "analysis was inconclusive" + x.atStep(t) + ": " + joinWithSemicolons(why)})
+	x.endTask(t, events.Inconclusive, nil, &events.TaskError{Code: "analysis_inconclusive", Message: "analysis was inconclusive" + x.stepPositionText(t) + ": " + joinWithSemicolons(why)})
 }
 
 // isFirstDeployWithoutData reports whether a metric has never had a value in a

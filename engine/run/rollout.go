@@ -129,7 +129,7 @@ func (x *step) advanceRollouts() {
 			x.abortRollout(t, events.Failed, x.windowEndedError(t))
 		case t.Status == taskBetweenSteps:
 			x.beginRolloutStep(t)
-		case t.Status == taskAsking:
+		case t.Status == taskAwaitingApproval:
 			x.checkStepApproval(t)
 		case t.Status == taskAnalyzing && x.s.isSamplingSuspended(t), t.Status == taskInPauseStep && x.s.waitsForFlag(t):
 			if t.Roll.Stopped == 0 {
@@ -144,7 +144,7 @@ func (x *step) advanceRollouts() {
 // isBetweenAttempts reports whether a rollout is in a phase that involves no deploy
 // worker.
 func (t *Task) isBetweenAttempts() bool {
-	return t.Status == taskBetweenSteps || t.Status == taskInPauseStep || t.Status == taskAnalyzing || t.Status == taskAsking
+	return t.Status == taskBetweenSteps || t.Status == taskInPauseStep || t.Status == taskAnalyzing || t.Status == taskAwaitingApproval
 }
 
 // rolloutBlockedReason returns why a rollout cannot start its next step, or "".
@@ -368,7 +368,7 @@ func (t *Task) stepText(steps []*workflows.Step, i int) string {
 // openStepApproval opens the approval of a rollout step. It may complete
 // immediately.
 func (x *step) openStepApproval(t *Task, spec *workflows.Approval) {
-	t.Status = taskAsking
+	t.Status = taskAwaitingApproval
 	a := &Approval{State: x.s.At, Visit: x.s.Visit, Of: t.definitionPath(), Step: t.Roll.Step + 1, Env: t.Env}
 	x.openApproval(a, spec.Expires.D())
 	if x.checkStepApproval(t); x.s.Open == a {
@@ -391,7 +391,7 @@ func (x *step) checkStepApproval(t *Task) {
 // cancelStepApproval closes the approval of a step that has ended without a
 // decision.
 func (x *step) cancelStepApproval(t *Task) {
-	if t.Status == taskAsking {
+	if t.Status == taskAwaitingApproval {
 		x.closeApproval(events.Cancelled, "it is no longer needed")
 	}
 }
@@ -407,7 +407,7 @@ func (x *step) stepApprovalSpec(a *Approval) *workflows.Approval {
 // rolloutAwaitingApproval returns the rollout that is in an approval step, or nil.
 func (x *step) rolloutAwaitingApproval() *Task {
 	for _, t := range x.s.Tasks {
-		if t.Status == taskAsking {
+		if t.Status == taskAwaitingApproval {
 			return t
 		}
 	}

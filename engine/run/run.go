@@ -119,7 +119,7 @@ const (
 	defaultBackoff           = 2 * time.Second
 	defaultMaxBackoff        = 5 * time.Minute
 	workerLostAttempts       = 3              // default number of attempts for a repeatable task whose workers are lost
-	longestAfter             = 24 * time.Hour // upper limit on the retry delay that a worker can request
+	maxRetryAfter            = 24 * time.Hour // upper limit on the retry delay that a worker can request
 	maxWorkerStops           = 10             // attempts that are not counted because their worker was stopped; ends tasks that outlive every worker
 	legacyNotifyAttempts     = 5              // attempts per notification in runs that started before core version 5
 	maxNotifyAttempts        = 40             // attempts per notification within notifyRetryWindow

@@ -140,22 +140,22 @@ type Visited struct {
 
 // Task statuses.
 const (
-	taskAwaitingEnv   = "locked"  // waiting to enter its environment
-	taskQueued        = "queued"  // published but not yet granted to a worker
-	taskRunning       = "running" // granted to a worker
-	taskBackoff       = "backoff" // failed; will be retried at RetryAt
-	taskCancelling    = "cancelling"
-	taskBetweenSteps  = "between"   // a rollout that is waiting to start its next step
-	taskInPauseStep   = "pausing"   // a rollout in a pause step
-	taskAnalyzing     = "analyzing" // a rollout in an analysis step
-	taskAsking        = "asking"    // a rollout in an approval step
-	taskUpdatingFlag  = "sharing"   // a flag release that awaits the response to a percentage change
-	taskUndoing       = "undoing"   // a deployment that is being rolled back
-	taskParked        = "paused"    // ready to be published, but the run is paused
-	taskPoolDenied    = "barred"    // not permitted to run in its pool
-	taskChildRunning  = "child"     // a child run in progress
-	taskChildStopping = "stopping"  // a child run that was told to stop
-	taskDone          = "done"
+	taskAwaitingEnv      = "locked"  // waiting to enter its environment
+	taskQueued           = "queued"  // published but not yet granted to a worker
+	taskRunning          = "running" // granted to a worker
+	taskBackoff          = "backoff" // failed; will be retried at RetryAt
+	taskCancelling       = "cancelling"
+	taskBetweenSteps     = "between"   // a rollout that is waiting to start its next step
+	taskInPauseStep      = "pausing"   // a rollout in a pause step
+	taskAnalyzing        = "analyzing" // a rollout in an analysis step
+	taskAwaitingApproval = "asking"    // a rollout in an approval step
+	taskUpdatingFlag     = "sharing"   // a flag release that awaits the response to a percentage change
+	taskUndoing          = "undoing"   // a deployment that is being rolled back
+	taskParked           = "paused"    // ready to be published, but the run is paused
+	taskPoolDenied       = "barred"    // not permitted to run in its pool
+	taskChildRunning     = "child"     // a child run in progress
+	taskChildStopping    = "stopping"  // a child run that was told to stop
+	taskDone             = "done"
 )
 
 // Task is one unit of work across all of its attempts.

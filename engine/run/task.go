@@ -401,7 +401,7 @@ func (x *step) scheduleRetry(t *Task, err *events.TaskError) bool {
 	}
 	t.Attempt++
 	t.Lost, t.Asked = "", 0 // the result of any lost attempt is now known
-	t.Status, t.RetryAt = taskBackoff, x.now+max(x.backoffDelay(t, retry, t.countFailures(line)).Milliseconds(), min(err.RetryAfter, longestAfter.Milliseconds()))
+	t.Status, t.RetryAt = taskBackoff, x.now+max(x.backoffDelay(t, retry, t.countFailures(line)).Milliseconds(), min(err.RetryAfter, maxRetryAfter.Milliseconds()))
 	t.Error, t.StartBy, t.RunBy = err, 0, 0
 	x.emit(events.TaskRetrying, events.Happening{State: t.Path, Kind: t.Kind, Attempt: t.Attempt, Error: err, At: timePtr(t.RetryAt)})
 	return true

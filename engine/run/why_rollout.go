@@ -15,7 +15,7 @@ func (x *step) explainRollout(t *Task, r *events.WaitReason) bool {
 	r.Environment = x.d.Now.Called(t.Env)
 	position := t.rolloutView(x.rolloutSteps(t), t.Roll.Step)
 	switch {
-	case t.isBetweenAttempts() && t.Status != taskAsking && x.s.waitsForFlag(t):
+	case t.isBetweenAttempts() && t.Status != taskAwaitingApproval && x.s.waitsForFlag(t):
 		x.explainFlagOff(t, r)
 	case t.Status == taskInPauseStep:
 		r.What, r.Until, r.Rollout = events.WaitTimer, timePtr(t.Roll.Until), position
@@ -64,8 +64,8 @@ func (x *step) addRolloutNotes(t *Task, r *events.WaitReason) {
 	}
 }
 
-// atStep returns a phrase for the step that a deployment has reached.
-func (x *step) atStep(t *Task) string {
+// stepPositionText returns a phrase for the step that a deployment has reached.
+func (x *step) stepPositionText(t *Task) string {
 	steps := x.rolloutSteps(t)
 	switch {
 	case t.Roll.Step >= len(steps):

@@ -126,7 +126,7 @@ func (s *Service) addMarkWarnings(d run.Definitions, st *run.State, w *events.Wa
 		for _, artifact := range run.GoesTo(d, st, name, s.o.Owner.Now()) {
 			if marks := s.blockingMarks(name, artifact); len(marks) > 0 {
 				warning := fmt.Sprintf("%s cannot enter %s because %s marked it as bad (%s)", events.ShortArtifact(artifact), s.displayName(name), marks[0].By, marks[0].Reason)
-				w.Summary, w.Warnings = w.Summary+". "+warning, append(w.Warnings, warning+".")
+				w.Warnings = append(w.Warnings, warning+".")
 			}
 		}
 	}

@@ -53,9 +53,6 @@ func (s *Service) addApprovalScope(st *run.State, waiting []events.WaitReason) {
 	for i := range waiting {
 		if w := &waiting[i]; w.What == "approval" && st.Open != nil {
 			w.Bound = st.Open.Bound
-			for _, env := range st.Open.About() {
-				w.Environments = append(w.Environments, s.o.Definitions.Current().Called(env))
-			}
 		}
 	}
 }

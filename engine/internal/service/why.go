@@ -2,7 +2,6 @@ package service
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -12,6 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // explainRun explains what a run is waiting for or how it ended. With req.At, it
@@ -26,18 +26,18 @@ func (s *Service) explainRun(ctx context.Context, who Principal, req events.GetR
 	}
 	view := run.Explain(d, st, v, s.o.Owner.Now())
 	view.You = s.o.Definitions.Current().Person(who.Name)
-	s.completeWaitReasons(ctx, s.lazyTaskKeys(ctx), d, st, view.Waiting)
-	s.fillRunSummary(who, d, st, &view.Run, view.Waiting)
-	view.Short = view.Run.Short
 	tasks := run.Details(d, st, v, s.o.Owner.Now()).Tasks
 	s.addTaskProgress(ctx, st.ID, tasks)
 	for i, r := range view.Waiting {
 		for _, t := range tasks {
 			if r.What == "task" && t.State == r.State && t.Progress != "" {
-				view.Waiting[i].Summary += ": " + t.Progress
+				view.Waiting[i].Progress = t.Progress
 			}
 		}
 	}
+	s.completeWaitReasons(ctx, s.lazyTaskKeys(ctx), d, st, view.Waiting)
+	s.fillRunSummary(who, d, st, &view.Run, view.Waiting)
+	view.Short = view.Run.Short
 	return &view, nil
 }
 
@@ -81,7 +81,7 @@ func (s *Service) completeWaitReasons(ctx context.Context, keys func() []string,
 	for i := range waiting {
 		w := &waiting[i]
 		if held != "" && w.Until != nil && w.What != "window" {
-			w.Summary += "; no time comes for it now: " + held
+			w.Notes = append(w.Notes, render.Capitalize(held))
 		}
 		switch w.What {
 		case "approval":
@@ -90,7 +90,7 @@ func (s *Service) completeWaitReasons(ctx context.Context, keys func() []string,
 			s.addMarkWarnings(d, st, w)
 		case "child":
 			if !s.awaitChildRun(childCtx, w.Run) {
-				w.Summary, w.Next = w.Summary+"; it has not begun yet", nil
+				w.Code, w.Next = events.WaitCodeStarting, nil
 			}
 		case "lock", "window":
 			if e := s.o.Index.Environment(s.o.Definitions.Current().Known(w.Environment)); e != nil {
@@ -106,21 +106,14 @@ func (s *Service) completeWaitReasons(ctx context.Context, keys func() []string,
 			n := s.workers.countServing(w.Pool, w.Kind)
 			w.Workers = &n
 			if untrusting := s.untrustingWorkers(keys, w.Pool, w.Kind); n > 0 && len(untrusting) == n {
-				w.Summary += fmt.Sprintf("; the live workers that serve it take no task, since the engine has got another key than their credentials have: %s. "+
-					"Put the former task-key.pem back into the server's data directory and restart it, or give them new credentials", strings.Join(untrusting, ", "))
+				w.Code, w.Reason = events.WaitCodeUntrustedKey, render.And(untrusting)
 				w.Next = []string{"penstock auth worker add NAME --out NAME.json"}
-				continue
-			}
-			switch n {
-			case 0:
-				w.Summary += "; no live worker serves it"
-			case 1:
-				w.Summary, w.Next = w.Summary+"; one live worker serves it, busy or about to take it", nil
-			default:
-				w.Summary, w.Next = fmt.Sprintf("%s; %d live workers serve it, all busy or about to take it", w.Summary, n), nil
+			} else if n > 0 {
+				w.Next = nil
 			}
 		}
 	}
+	render.Summarize(waiting, render.Clock{Now: time.UnixMilli(s.o.Owner.Now())})
 }
 
 // childStartTimeout is how long a response waits in total for child runs that were
@@ -184,7 +177,7 @@ func (s *Service) addUnservedWarning(d run.Definitions, st *run.State, w *events
 	for _, p := range s.unservedTaskWarnings(d.Now, d.Workflow) {
 		state, _, _ := strings.Cut(strings.TrimPrefix(p.Path, "spec.states."), ".")
 		if st.Visits[state] == 0 {
-			w.Summary += "; after it " + p.Message
+			w.Notes = append(w.Notes, "After the approval, "+p.Message)
 			w.Next = append(w.Next, "penstock status")
 			return
 		}
@@ -205,8 +198,8 @@ func (s *Service) addKeptLockAdvice(ctx context.Context, w *events.WaitReason) {
 	if !kept {
 		return // the lock is about to be released
 	}
-	w.Summary += fmt.Sprintf("; that run has ended and keeps it, because %s", why)
-	w.Next = append(w.Next, "look at what is there, then penstock environments free "+w.Environment)
+	w.Reason = why
+	w.Next = append(w.Next, "check what is deployed, then run penstock environments free "+w.Environment)
 }
 
 // addQueuePosition adds the holder of what a run waits for, and the run's position
@@ -215,10 +208,7 @@ func (s *Service) addQueuePosition(id string, l *env.Line, w *events.WaitReason)
 	w.Place = l.Place(id)
 	if h := l.Holder; h != nil && h.Run != id {
 		w.Holder = h.Run
-		w.Summary += fmt.Sprintf(", which run %s has since %s", h.Run, run.Moment(h.Since, s.o.Owner.Now()))
+		w.HolderSince = new(time.UnixMilli(h.Since).UTC())
 		w.Next = append(w.Next, "penstock why "+h.Run)
-	}
-	if w.Place > 0 {
-		w.Summary += fmt.Sprintf("; number %d in the queue", w.Place)
 	}
 }
