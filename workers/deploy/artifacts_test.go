@@ -58,7 +58,7 @@ func TestKeepIsValidated(t *testing.T) {
 		{a, b, []any{"web", "worker"}, a},
 		{a, "", []any{"web"}, "not in with.keep"},
 		{a, "", []any{"cron"}, `with.keep: "cron"`},
-		{a, "", "worker", "keep: got a string"},
+		{a, "", "worker", "keep: expected a list, got a string"},
 	} {
 		job := workertest.New(t, map[string]any{"strategy": "recreate", "artifact": c.artifact, "undo": c.undo, "keep": c.keep, "artifacts": map[string]any{"web": a, "worker": b}})
 		job.Environment = &events.TaskEnvironment{Name: "shop", Target: map[string]any{"command": nil}}

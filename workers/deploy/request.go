@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
+	"github.com/penstock-cd/penstock/workers/internal/kind"
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
@@ -251,7 +253,7 @@ func (r *Request) readArtifacts(artifacts map[string]string) (errs []error) {
 func (r *Request) Removes() bool { return r.Undo != "" && r.Artifact == "" }
 
 // Decode decodes a map of JSON values into dst, a pointer to a struct. An unknown key
-// is an error.
+// is an error. An error for a value of the wrong type names the setting, not Go types.
 func Decode(from map[string]any, dst any) error {
 	text, err := json.Marshal(from)
 	if err != nil {
@@ -260,11 +262,8 @@ func Decode(from map[string]any, dst any) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	err = d.Decode(dst)
-	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Errorf("%s: got a %s, want %s", wrong.Field, wrong.Value, wrong.Type)
-	}
 	if err != nil {
-		return errors.New(strings.TrimPrefix(err.Error(), "json: "))
+		return errors.New(strings.TrimPrefix(kind.DescribeTypeError(err, dst).Error(), "json: "))
 	}
 	return nil
 }
@@ -308,9 +307,11 @@ func (s *Span) UnmarshalJSON(p []byte) error {
 		*s = Span(seconds * float64(time.Second))
 		return nil
 	}
+	// encoding/json adds the name of the setting to this type of error.
+	invalid := &json.UnmarshalTypeError{Value: string(p), Type: reflect.TypeFor[time.Duration]()}
 	var text string
 	if err := json.Unmarshal(p, &text); err != nil {
-		return fmt.Errorf("%s is not a duration like \"10s\"", p)
+		return invalid
 	}
 	if days, ok := strings.CutSuffix(text, "d"); ok {
 		if n, err := strconv.ParseFloat(days, 64); err == nil {
@@ -320,7 +321,7 @@ func (s *Span) UnmarshalJSON(p []byte) error {
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil {
-		return fmt.Errorf("%q is not a duration like \"10s\"", text)
+		return invalid
 	}
 	*s = Span(d)
 	return nil

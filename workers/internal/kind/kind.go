@@ -3,12 +3,10 @@
 package kind
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"reflect"
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
@@ -18,9 +16,6 @@ import (
 // BadInputs is the error code for a task with invalid inputs.
 const BadInputs = "bad_inputs"
 
-// jsonTypeNames maps Go kinds to user-facing type names.
-var jsonTypeNames = map[reflect.Kind]string{reflect.Slice: "list", reflect.Map: "mapping", reflect.Int: "whole number"}
-
 // Read decodes a task's inputs into a struct, using its JSON field names.
 func Read(job *workers.Job, inputs any) error {
 	text, err := json.Marshal(job.With)
@@ -28,18 +23,9 @@ func Read(job *workers.Job, inputs any) error {
 		err = json.Unmarshal(text, inputs)
 	}
 	if err != nil {
-		return Fail(BadInputs, "the inputs cannot be read: %v", describeTypeError(err))
+		return Fail(BadInputs, "the inputs cannot be read: %v", DescribeTypeError(err, inputs))
 	}
 	return nil
-}
-
-// describeTypeError rewrites a JSON type mismatch as a user-facing error. Other
-// errors are returned unchanged.
-func describeTypeError(err error) error {
-	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Errorf("%s is a %s, want a %s", wrong.Field, wrong.Value, cmp.Or(jsonTypeNames[wrong.Type.Kind()], wrong.Type.String()))
-	}
-	return err
 }
 
 // Fail returns a task error that is not retryable.
