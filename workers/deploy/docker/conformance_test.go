@@ -11,33 +11,33 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-func TestTheTargetConforms(t *testing.T) {
-	long(t)
-	c := engine(t)
+func TestConformance(t *testing.T) {
+	skipUnlessLong(t)
+	c := requireDocker(t)
 	conformance.Run(t, func(t *testing.T) *conformance.Site {
-		d := installation(t)
-		s := scope{d.engine.Info().Installation, "shop"}
+		d := newTestDriver(t)
+		s := envScope{d.engine.Info().Installation, "shop"}
 		return &conformance.Site{Driver: d, Kind: "docker", Target: map[string]any{"bind": "127.0.0.1", "healthTimeout": "20s", "bake": "10ms"},
 			Artifacts: workertest.NewArtifacts(),
-			Artifact:  func(version, mode string) string { return program(t, d, "conform", version, mode) },
+			Artifact:  func(version, mode string) string { return buildTestImage(t, d, "conform", version, mode) },
 			Running: func() []string {
 				running := []string{}
-				for _, x := range listed(t, c, s, roleInstance) {
+				for _, x := range listContainers(t, c, s, roleInstance) {
 					running = append(running, x.Labels[labelArtifact])
 				}
 				slices.Sort(running)
 				return running
 			},
-			Kill: func() { kill(t, c, s) },
+			Kill: func() { restartSupervisor(t, c, s) },
 		}
 	})
 }
 
-// kill ends the supervisor of s as a crash does, and waits until the engine has
-// started it again.
-func kill(t *testing.T, c *client.Client, s scope) {
+// restartSupervisor kills the supervisor of s, like a crash, and waits until the
+// engine has restarted it.
+func restartSupervisor(t *testing.T, c *client.Client, s envScope) {
 	t.Helper()
-	found, err := c.ContainerInspect(t.Context(), s.name(), client.ContainerInspectOptions{})
+	found, err := c.ContainerInspect(t.Context(), s.resourceName(), client.ContainerInspectOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,8 +46,8 @@ func kill(t *testing.T, c *client.Client, s scope) {
 	}
 }
 
-// long skips a test where nobody has asked for those that take long.
-func long(t *testing.T) {
+// skipUnlessLong skips a slow test unless PENSTOCK_LONG is set.
+func skipUnlessLong(t *testing.T) {
 	t.Helper()
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")

@@ -20,37 +20,37 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// endpoint is where a Docker engine answers.
+// endpoint is the address and TLS configuration of a Docker engine.
 type endpoint struct {
-	host  string // unix:///run/docker.sock, tcp://host:2376, ssh://user@host
-	certs string // folder with ca.pem, cert.pem and key.pem; "" for a connection without TLS
+	host    string // unix:///run/docker.sock, tcp://host:2376, ssh://user@host
+	certDir string // contains ca.pem, cert.pem and key.pem; "" for a connection without TLS
 }
 
-// resolve finds the engine that a person means by host, the way the docker
-// command does: an address, the name of a docker context, or "" for the one
-// in use here.
-func resolve(host string) (endpoint, error) {
+// resolveEndpoint resolves host as the docker CLI does. host is an address, the name
+// of a Docker context, or "" for the current engine.
+func resolveEndpoint(host string) (endpoint, error) {
 	if strings.Contains(host, "://") {
-		return addressed(host), nil
+		return endpointFromAddress(host), nil
 	}
 	if env := os.Getenv(client.EnvOverrideHost); host == "" && env != "" {
-		return addressed(env), nil
+		return endpointFromAddress(env), nil
 	}
-	dir := cmp.Or(os.Getenv("DOCKER_CONFIG"), filepath.Join(home(), ".docker"))
+	dir := cmp.Or(os.Getenv("DOCKER_CONFIG"), filepath.Join(homeDir(), ".docker"))
 	name := cmp.Or(host, os.Getenv("DOCKER_CONTEXT"), currentContext(dir))
 	if name == "" || name == "default" {
 		return endpoint{host: client.DefaultDockerHost}, nil
 	}
-	return fromContext(dir, name)
+	return endpointFromContext(dir, name)
 }
 
-func home() string { dir, _ := os.UserHomeDir(); return dir }
+func homeDir() string { dir, _ := os.UserHomeDir(); return dir }
 
-// addressed adds the certificates that docker's variables name.
-func addressed(host string) endpoint {
+// endpointFromAddress returns the endpoint for host, with the certificates that
+// Docker's environment variables specify.
+func endpointFromAddress(host string) endpoint {
 	e := endpoint{host: host}
 	if strings.HasPrefix(host, "tcp://") && (os.Getenv(client.EnvOverrideCertPath) != "" || os.Getenv(client.EnvTLSVerify) != "") {
-		e.certs = cmp.Or(os.Getenv(client.EnvOverrideCertPath), filepath.Join(home(), ".docker"))
+		e.certDir = cmp.Or(os.Getenv(client.EnvOverrideCertPath), filepath.Join(homeDir(), ".docker"))
 	}
 	return e
 }
@@ -58,12 +58,13 @@ func addressed(host string) endpoint {
 func currentContext(dir string) string {
 	var config struct{ CurrentContext string }
 	text, _ := os.ReadFile(filepath.Join(dir, "config.json"))
-	_ = json.Unmarshal(text, &config) // without one the default engine is in use
+	_ = json.Unmarshal(text, &config) // without a config file, the default engine is used
 	return config.CurrentContext
 }
 
-// fromContext reads a docker context, which is stored by the digest of its name.
-func fromContext(dir, name string) (endpoint, error) {
+// endpointFromContext reads a Docker context, which is stored under the digest of
+// its name.
+func endpointFromContext(dir, name string) (endpoint, error) {
 	id := contextID(name)
 	var meta struct {
 		Endpoints map[string]struct{ Host string }
@@ -79,8 +80,8 @@ func fromContext(dir, name string) (endpoint, error) {
 		return endpoint{}, fmt.Errorf("docker context %q: %w", name, err)
 	}
 	e := endpoint{host: meta.Endpoints["docker"].Host}
-	if certs := filepath.Join(dir, "contexts", "tls", id, "docker"); exists(filepath.Join(certs, "ca.pem")) {
-		e.certs = certs
+	if certs := filepath.Join(dir, "contexts", "tls", id, "docker"); fileExists(filepath.Join(certs, "ca.pem")) {
+		e.certDir = certs
 	}
 	return e, nil
 }
@@ -90,38 +91,38 @@ func contextID(name string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func exists(path string) bool { _, err := os.Stat(path); return err == nil }
+func fileExists(path string) bool { _, err := os.Stat(path); return err == nil }
 
-// answerTime is how long an engine may take for its first answer.
-const answerTime = 30 * time.Second
+// pingTimeout is how long an engine may take to respond to the first request.
+const pingTimeout = 30 * time.Second
 
-// connect gives a client of the engine at host, which has answered.
-func connect(ctx context.Context, host string) (*client.Client, endpoint, error) {
-	e, err := resolve(host)
+// connectEngine returns a client for the engine at host after pinging it.
+func connectEngine(ctx context.Context, host string) (*client.Client, endpoint, error) {
+	e, err := resolveEndpoint(host)
 	if err != nil {
 		return nil, e, err
 	}
-	c, err := e.client()
+	c, err := e.newClient()
 	if err != nil {
 		return nil, e, fmt.Errorf("docker engine at %s: %w", e.host, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	if _, err := c.Ping(ctx, client.PingOptions{NegotiateAPIVersion: true}); err != nil {
 		c.Close()
 		if u, ok := errors.AsType[*url.Error](err); ok {
 			err = u.Err
 		}
-		return nil, e, fmt.Errorf("no Docker engine answers at %s: %w; %s", e.host, err, e.advice(err))
+		return nil, e, fmt.Errorf("no Docker engine answers at %s: %w; %s", e.host, err, e.connectHint(err))
 	}
 	return c, e, nil
 }
 
-// Answers reports whether the Docker engine that is in use here answers at once.
+// Answers reports whether the current Docker engine responds within two seconds.
 func Answers(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	c, _, err := connect(ctx, "")
+	c, _, err := connectEngine(ctx, "")
 	if err != nil {
 		return false
 	}
@@ -129,29 +130,29 @@ func Answers(ctx context.Context) bool {
 	return true
 }
 
-func (e endpoint) client() (*client.Client, error) {
-	over, err := connhelper.GetConnectionHelperWithSSHOpts(e.host, []string{"-o", "BatchMode=yes"}) // nobody is there to type a password
+func (e endpoint) newClient() (*client.Client, error) {
+	helper, err := connhelper.GetConnectionHelperWithSSHOpts(e.host, []string{"-o", "BatchMode=yes"}) // never prompt for a password
 	if err != nil {
 		return nil, err
 	}
-	if over != nil { // ssh
-		return client.New(client.WithHTTPClient(&http.Client{Transport: &http.Transport{DialContext: over.Dialer}}), client.WithHost(over.Host), client.WithDialContext(over.Dialer))
+	if helper != nil { // ssh
+		return client.New(client.WithHTTPClient(&http.Client{Transport: &http.Transport{DialContext: helper.Dialer}}), client.WithHost(helper.Host), client.WithDialContext(helper.Dialer))
 	}
 	opts := []client.Opt{client.WithHost(e.host)}
-	if e.certs != "" {
-		opts = append(opts, client.WithTLSClientConfig(filepath.Join(e.certs, "ca.pem"), filepath.Join(e.certs, "cert.pem"), filepath.Join(e.certs, "key.pem")))
+	if e.certDir != "" {
+		opts = append(opts, client.WithTLSClientConfig(filepath.Join(e.certDir, "ca.pem"), filepath.Join(e.certDir, "cert.pem"), filepath.Join(e.certDir, "key.pem")))
 	}
 	return client.New(opts...)
 }
 
-// advice is what a person can do about an engine that does not answer.
-func (e endpoint) advice(err error) string {
+// connectHint suggests a fix for a failed connection to the engine.
+func (e endpoint) connectHint(err error) string {
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		return "add the worker's user to the group docker and start the worker again"
 	case strings.HasPrefix(e.host, "ssh://"):
 		return "the worker's user must be able to run `ssh HOST docker version` without a password"
-	case strings.HasPrefix(e.host, "tcp://") && e.certs == "":
+	case strings.HasPrefix(e.host, "tcp://") && e.certDir == "":
 		return "an engine with TLS needs DOCKER_TLS_VERIFY=1 and DOCKER_CERT_PATH in the worker's environment, or a docker context"
 	}
 	return "start Docker there, or name another engine in the environment's target (docker: {host: ssh://user@host})"
@@ -159,8 +160,9 @@ func (e endpoint) advice(err error) string {
 
 const loopback = "127.0.0.1"
 
-// name is the host on which ports are published, as the worker reaches it.
-func (e endpoint) name() string {
+// hostname returns the host at which the worker reaches the engine's published
+// ports.
+func (e endpoint) hostname() string {
 	if u, err := url.Parse(e.host); err == nil && u.Scheme != "unix" && u.Scheme != "npipe" && u.Hostname() != "" {
 		return u.Hostname()
 	}

@@ -22,8 +22,9 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// noDocker is an environment without anything that docker users set.
-func noDocker(t *testing.T) (config string) {
+// clearDockerEnv unsets Docker's environment variables and returns an empty Docker
+// config directory.
+func clearDockerEnv(t *testing.T) (config string) {
 	config = t.TempDir()
 	for _, name := range []string{client.EnvOverrideHost, client.EnvOverrideCertPath, client.EnvTLSVerify, "DOCKER_CONTEXT"} {
 		t.Setenv(name, "")
@@ -32,7 +33,7 @@ func noDocker(t *testing.T) (config string) {
 	return config
 }
 
-func write(t *testing.T, text string, path ...string) {
+func writeFile(t *testing.T, text string, path ...string) {
 	t.Helper()
 	file := filepath.Join(path...)
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
@@ -43,41 +44,41 @@ func write(t *testing.T, text string, path ...string) {
 	}
 }
 
-func TestAnEngineIsFoundAsDockerFindsIt(t *testing.T) {
-	config := noDocker(t)
+func TestResolveEndpoint(t *testing.T) {
+	config := clearDockerEnv(t)
 	check := func(host, want, certs string) {
 		t.Helper()
-		if e, err := resolve(host); err != nil || e.host != want || e.certs != certs {
+		if e, err := resolveEndpoint(host); err != nil || e.host != want || e.certDir != certs {
 			t.Errorf("%q: %+v %v", host, e, err)
 		}
 	}
 	check("", client.DefaultDockerHost, "")
 	check("ssh://deploy@shop.acme.example", "ssh://deploy@shop.acme.example", "")
 	id := contextID("shop")
-	write(t, `{"Name":"shop","Endpoints":{"docker":{"Host":"tcp://10.0.0.7:2376"}}}`, config, "contexts", "meta", id, "meta.json")
-	write(t, "", config, "contexts", "tls", id, "docker", "ca.pem")
+	writeFile(t, `{"Name":"shop","Endpoints":{"docker":{"Host":"tcp://10.0.0.7:2376"}}}`, config, "contexts", "meta", id, "meta.json")
+	writeFile(t, "", config, "contexts", "tls", id, "docker", "ca.pem")
 	certs := filepath.Join(config, "contexts", "tls", id, "docker")
 	check("shop", "tcp://10.0.0.7:2376", certs)
-	write(t, `{"currentContext":"shop"}`, config, "config.json")
+	writeFile(t, `{"currentContext":"shop"}`, config, "config.json")
 	check("", "tcp://10.0.0.7:2376", certs)
 	t.Setenv(client.EnvOverrideHost, "tcp://10.0.0.8:2376")
 	t.Setenv(client.EnvOverrideCertPath, "/certs")
 	check("", "tcp://10.0.0.8:2376", "/certs")
-	if _, err := resolve("nowhere"); err == nil || !strings.Contains(err.Error(), "docker context ls") {
+	if _, err := resolveEndpoint("nowhere"); err == nil || !strings.Contains(err.Error(), "docker context ls") {
 		t.Error(err)
 	}
 }
 
-// The engine of this host, behind a server that wants to see a certificate.
-func TestAnEngineOverTLS(t *testing.T) {
-	engine(t)
-	d := installation(t)
-	noDocker(t)
+// The local engine is put behind a proxy that requires a client certificate.
+func TestConnect_TLS(t *testing.T) {
+	requireDocker(t)
+	d := newTestDriver(t)
+	clearDockerEnv(t)
 	socket := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", strings.TrimPrefix(client.DefaultDockerHost, "unix://"))
 	}}
 	server := httptest.NewUnstartedServer(&httputil.ReverseProxy{Transport: socket, Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", "engine" }})
-	certs := certificates(t)
+	certs := writeCertificates(t)
 	own, err := tls.LoadX509KeyPair(filepath.Join(certs, "cert.pem"), filepath.Join(certs, "key.pem"))
 	if err != nil {
 		t.Fatal(err)
@@ -88,18 +89,19 @@ func TestAnEngineOverTLS(t *testing.T) {
 	server.StartTLS()
 	defer server.Close()
 	host := "tcp://" + server.Listener.Addr().String()
-	if _, _, err := connect(t.Context(), host); err == nil || !strings.Contains(err.Error(), "DOCKER_CERT_PATH") {
+	if _, _, err := connectEngine(t.Context(), host); err == nil || !strings.Contains(err.Error(), "DOCKER_CERT_PATH") {
 		t.Errorf("without certificates: %v", err)
 	}
 	t.Setenv(client.EnvOverrideCertPath, certs)
-	url := must(t, d.Deploy(t.Context(), request(1, program(t, d, "conform", "v1", "ok"), map[string]any{"host": host, "bind": "127.0.0.1", "healthTimeout": "30s", "bake": "10ms"}), nil, quiet{t}))
-	if got := get(url); got != "v1" {
+	url := requireSuccess(t, d.Deploy(t.Context(), newRequest(1, buildTestImage(t, d, "conform", "v1", "ok"), map[string]any{"host": host, "bind": "127.0.0.1", "healthTimeout": "30s", "bake": "10ms"}), nil, testReporter{t}))
+	if got := httpGetBody(url); got != "v1" {
 		t.Errorf("%s answers %s", url, got)
 	}
 }
 
-// certificates makes a folder with what both ends of a connection need.
-func certificates(t *testing.T) string {
+// writeCertificates returns a directory with a CA, certificate and key for both
+// client and server.
+func writeCertificates(t *testing.T) string {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -117,13 +119,13 @@ func certificates(t *testing.T) string {
 	}
 	dir := t.TempDir()
 	for name, block := range map[string]*pem.Block{"ca.pem": {Type: "CERTIFICATE", Bytes: certificate}, "cert.pem": {Type: "CERTIFICATE", Bytes: certificate}, "key.pem": {Type: "PRIVATE KEY", Bytes: key}} {
-		write(t, string(pem.EncodeToMemory(block)), dir, name)
+		writeFile(t, string(pem.EncodeToMemory(block)), dir, name)
 	}
 	return dir
 }
 
-func TestNoEngineSaysWhatToDo(t *testing.T) {
-	noDocker(t)
+func TestConnect_ErrorHints(t *testing.T) {
+	clearDockerEnv(t)
 	t.Setenv("PATH", t.TempDir())
 	for host, want := range map[string]string{
 		"unix:///nowhere/docker.sock":       "start Docker there",
@@ -133,23 +135,23 @@ func TestNoEngineSaysWhatToDo(t *testing.T) {
 		"not an address":                    "docker context ls",
 		"unix://" + t.TempDir() + "/d.sock": "docker: {host: ssh://user@host}",
 	} {
-		if _, _, err := connect(t.Context(), host); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := connectEngine(t.Context(), host); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", host, err)
 		}
 	}
 }
 
-// The engine of this host, as if it were another one: instead of ssh there is a
-// program that connects to the socket.
-func TestAnEngineOverSSH(t *testing.T) {
-	engine(t)
-	d := installation(t)
+// A fake ssh program connects to the local engine's socket, so that the engine
+// appears to be remote.
+func TestConnect_SSH(t *testing.T) {
+	requireDocker(t)
+	d := newTestDriver(t)
 	bin := t.TempDir()
-	write(t, "#!/bin/sh\necho \"$@\" > "+bin+"/asked\nexec '"+os.Args[0]+"' dial "+strings.TrimPrefix(client.DefaultDockerHost, "unix://")+"\n", bin, "ssh")
+	writeFile(t, "#!/bin/sh\necho \"$@\" > "+bin+"/asked\nexec '"+os.Args[0]+"' dial "+strings.TrimPrefix(client.DefaultDockerHost, "unix://")+"\n", bin, "ssh")
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	target := map[string]any{"host": "ssh://deploy@localhost:2222", "bind": "127.0.0.1", "healthTimeout": "30s", "bake": "10ms"}
-	url := must(t, d.Deploy(t.Context(), request(1, program(t, d, "conform", "v1", "ok"), target), nil, quiet{t}))
-	if got := get(url); got != "v1" || !strings.HasPrefix(url, "http://localhost:") {
+	url := requireSuccess(t, d.Deploy(t.Context(), newRequest(1, buildTestImage(t, d, "conform", "v1", "ok"), target), nil, testReporter{t}))
+	if got := httpGetBody(url); got != "v1" || !strings.HasPrefix(url, "http://localhost:") {
 		t.Errorf("%s answers %s", url, got)
 	}
 	asked, _ := os.ReadFile(filepath.Join(bin, "asked"))
@@ -158,8 +160,9 @@ func TestAnEngineOverSSH(t *testing.T) {
 	}
 }
 
-// dial connects stdin and stdout to a socket, as `docker system dial-stdio` does.
-func dial(path string) {
+// dialStdio connects stdin and stdout to a socket, as `docker system dial-stdio`
+// does.
+func dialStdio(path string) {
 	c, err := net.Dial("unix", path)
 	if err != nil {
 		panic(err)

@@ -1,17 +1,17 @@
 // Package docker deploys to containers on Docker hosts.
 //
-// On each host an environment has a supervisor, the one of package local, in a
-// container of its own: it owns the router and the instances, which are
-// containers too, and carries out the deployments. The worker is its client,
-// through the engine.
+// On each host, an environment has a supervisor (see package local) in its own
+// container. The supervisor owns the router and the instances, which are also
+// containers, and performs the deployments. The worker connects to it through the
+// Docker engine.
 //
 //	worker ──engine──▶ exec in the supervisor's container ──▶ control socket
 //	clients ──port of the host──▶ router in that container ──▶ instances
 //
-// Supervisor, network and volume have one name, which says the environment. The
-// volume holds what must survive: the highest fence, the live release, the
-// results of attempts. The supervisor may end at any time; its instances go on,
-// and the next one, which the engine starts, takes them over.
+// The supervisor, network and volume share a name that identifies the environment.
+// The volume holds the durable state: the highest fence, the live release and the
+// results of attempts. The supervisor can exit at any time. Its instances keep
+// running, and the next supervisor, which the engine starts, adopts them.
 package docker
 
 import (
@@ -27,8 +27,8 @@ import (
 
 // Options configure a Driver.
 type Options struct {
-	// Dir keeps where the environments are that were deployed, for Targets and
-	// Output. Without it these know nothing.
+	// Dir is the directory that records the hosts of each deployed environment. Without
+	// it, Targets and Output return nothing.
 	Dir string
 }
 
@@ -41,40 +41,40 @@ type Driver struct {
 	seen []events.TargetInfo
 }
 
-// New gives a Driver. It deploys nothing before Greet.
+// New returns a Driver. Deployments wait until Greet is called.
 func New(opt Options) *Driver { return &Driver{opt: opt} }
 
 var _ deploy.Watcher = (*Driver)(nil)
 
-// Greet takes what the engine says of itself: environments of two installations
-// have nothing to do with each other, even on one host.
+// Greet receives the Penstock server's identity. Environments of different
+// installations are independent, even on the same host.
 func (d *Driver) Greet(info events.ServerInfo) { d.engine.Greet(info) }
 
-// owner is the installation whose tasks come here.
-func (d *Driver) owner(ctx context.Context) (string, error) {
+// installationID returns the ID of the installation that this worker serves.
+func (d *Driver) installationID(ctx context.Context) (string, error) {
 	engine, err := d.engine.Await(ctx)
 	return engine.Installation, err
 }
 
 // Deploy implements deploy.Driver.
 func (d *Driver) Deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
-	return d.visit(ctx, r, to, func(f fleet, r deploy.Request) events.Result { return f.deploy(ctx, r, from, to) })
+	return d.runOnHosts(ctx, r, to, func(f hostGroup, r deploy.Request) events.Result { return f.deploy(ctx, r, from, to) })
 }
 
 // Settle implements deploy.Driver.
 func (d *Driver) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter) events.Result {
-	return d.visit(ctx, r, to, func(f fleet, r deploy.Request) events.Result { return f.settle(ctx, r, to) })
+	return d.runOnHosts(ctx, r, to, func(f hostGroup, r deploy.Request) events.Result { return f.resolveAttempt(ctx, r, to) })
 }
 
-func (d *Driver) visit(ctx context.Context, r deploy.Request, to deploy.Reporter, do func(fleet, deploy.Request) events.Result) events.Result {
-	c, err := read(r)
+func (d *Driver) runOnHosts(ctx context.Context, r deploy.Request, to deploy.Reporter, do func(hostGroup, deploy.Request) events.Result) events.Result {
+	c, err := parseConfig(r)
 	if err != nil {
 		return driver.Untouched(ctx, err)
 	}
-	f := d.fleet(r.Environment, c, false)
+	f := d.newHostGroup(r.Environment, c, false)
 	defer f.close()
-	result := do(f, c.request(r))
-	if err := d.remember(r, c, result); err != nil {
+	result := do(f, c.supervisorRequest(r))
+	if err := d.track(r, c, result); err != nil {
 		to.Note("this worker will not know after a restart where the environment is: " + err.Error())
 	}
 	return result
@@ -82,21 +82,21 @@ func (d *Driver) visit(ctx context.Context, r deploy.Request, to deploy.Reporter
 
 // Watch implements deploy.Watcher.
 func (d *Driver) Watch(ctx context.Context, r deploy.Request, window time.Duration) (deploy.Seen, error) {
-	c, err := read(r)
+	c, err := parseConfig(r)
 	if err != nil {
 		return deploy.Seen{}, err
 	}
-	f := d.fleet(r.Environment, c, true)
+	f := d.newHostGroup(r.Environment, c, true)
 	defer f.close()
-	return f.watch(ctx, c.request(r), window)
+	return f.collectTraffic(ctx, c.supervisorRequest(r), window)
 }
 
-// fleet are the hosts of an environment, to which nothing is connected yet. One
-// that only looks starts and replaces nothing there.
-func (d *Driver) fleet(environment string, c config, looks bool) fleet {
-	var f fleet
-	for _, at := range c.hosts() {
-		f = append(f, newMember(&site{owner: d.owner, scope: scope{environment: environment}, config: c, host: at, looks: looks}))
+// newHostGroup returns the hosts of an environment without connecting to them. A
+// read-only group never starts or replaces a supervisor.
+func (d *Driver) newHostGroup(environment string, c config, readOnly bool) hostGroup {
+	var f hostGroup
+	for _, at := range c.hostNames() {
+		f = append(f, newGroupHost(&dockerHost{getInstallation: d.installationID, envScope: envScope{environment: environment}, config: c, host: at, readOnly: readOnly}))
 	}
 	return f
 }

@@ -20,20 +20,20 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// quiet is a deploy.Reporter that keeps what is said for when a test fails.
-type quiet struct{ *testing.T }
+// testReporter is a deploy.Reporter that writes to the test log.
+type testReporter struct{ *testing.T }
 
-func (q quiet) Progress(line string) { q.Log(line) }
-func (q quiet) Note(line string)     { q.Log(line) }
-func (q quiet) Output(text string)   { q.Log(text) }
+func (q testReporter) Progress(line string) { q.Log(line) }
+func (q testReporter) Note(line string)     { q.Log(line) }
+func (q testReporter) Output(text string)   { q.Log(text) }
 
-// request is a deployment to "shop" under a grant of its own.
-func request(grant int64, artifact string, target map[string]any) deploy.Request {
+// newRequest returns a request to deploy to "shop" under a grant.
+func newRequest(grant int64, artifact string, target map[string]any) deploy.Request {
 	return deploy.Request{Attempt: fmt.Sprint("task-", grant), Run: "r-1", Environment: "shop", Fence: events.Fence{Grant: grant, Version: 1},
 		Strategy: "blue-green", Artifact: artifact, Target: target}
 }
 
-func must(t *testing.T, r events.Result) string {
+func requireSuccess(t *testing.T, r events.Result) string {
 	t.Helper()
 	if r.Outcome != events.Succeeded {
 		t.Fatalf("%s %+v", r.Outcome, r.Error)
@@ -42,7 +42,7 @@ func must(t *testing.T, r events.Result) string {
 	return url
 }
 
-func get(url string) string {
+func httpGetBody(url string) string {
 	resp, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Get(url)
 	if err != nil {
 		return err.Error()
@@ -61,108 +61,108 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// What is deployed outlives its worker, its supervisor and its containers.
-func TestADeploymentOutlivesWhoMadeIt(t *testing.T) {
+// A deployment survives the loss of its worker, its supervisor and its containers.
+func TestDeploy_SurvivesRestarts(t *testing.T) {
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
 	}
 	t.Parallel()
-	c := engine(t)
-	d := installation(t)
-	s := scope{d.engine.Info().Installation, "shop"}
+	c := requireDocker(t)
+	d := newTestDriver(t)
+	s := envScope{d.engine.Info().Installation, "shop"}
 	target := map[string]any{"bind": "127.0.0.1", "healthTimeout": "30s", "bake": "10ms"}
-	v1, v2 := program(t, d, "conform", "v1", "ok"), program(t, d, "conform", "v2", "ok")
-	url := must(t, d.Deploy(t.Context(), request(1, v1, target), nil, quiet{t}))
-	if got := get(url); got != "v1" {
+	v1, v2 := buildTestImage(t, d, "conform", "v1", "ok"), buildTestImage(t, d, "conform", "v2", "ok")
+	url := requireSuccess(t, d.Deploy(t.Context(), newRequest(1, v1, target), nil, testReporter{t}))
+	if got := httpGetBody(url); got != "v1" {
 		t.Fatalf("%s answers %s", url, got)
 	}
 
-	first := listed(t, c, s, roleInstance)[0]
+	first := listContainers(t, c, s, roleInstance)[0]
 	if _, err := c.ContainerRestart(t.Context(), first.ID, client.ContainerRestartOptions{}); err != nil {
 		t.Log("the supervisor was faster:", err)
 	}
 	eventually(t, "an instance that somebody restarts is replaced", func() bool {
-		list := listed(t, c, s, roleInstance)
-		return len(list) == 1 && list[0].ID != first.ID && get(url) == "v1"
+		list := listContainers(t, c, s, roleInstance)
+		return len(list) == 1 && list[0].ID != first.ID && httpGetBody(url) == "v1"
 	})
 
-	before := listed(t, c, s, roleInstance)[0].ID
-	kill(t, c, s)
-	eventually(t, "the next supervisor gives the same instance its traffic", func() bool { return get(url) == "v1" })
-	if list := listed(t, c, s, roleInstance); len(list) != 1 || list[0].ID != before {
+	before := listContainers(t, c, s, roleInstance)[0].ID
+	restartSupervisor(t, c, s)
+	eventually(t, "the next supervisor gives the same instance its traffic", func() bool { return httpGetBody(url) == "v1" })
+	if list := listContainers(t, c, s, roleInstance); len(list) != 1 || list[0].ID != before {
 		t.Errorf("after the supervisor was killed there are %+v, not %s", list, before)
 	}
 
-	target["bind"] = "127.0.0.2" // which needs another supervisor
-	moved := d.fleet("shop", config{Bind: "127.0.0.2"}, false)
+	target["bind"] = "127.0.0.2" // forces a new supervisor
+	moved := d.newHostGroup("shop", config{Bind: "127.0.0.2"}, false)
 	defer moved.close()
-	if _, err := moved[0].on.Status(t.Context(), deploy.Request{Environment: "shop"}); err != nil {
+	if _, err := moved[0].deployer.Status(t.Context(), deploy.Request{Environment: "shop"}); err != nil {
 		t.Fatal(err)
 	}
 	url = strings.Replace(url, "127.0.0.1", "127.0.0.2", 1)
-	eventually(t, "another supervisor gives it its traffic", func() bool { return get(url) == "v1" })
-	if list := listed(t, c, s, roleInstance); len(list) != 1 || list[0].ID != before {
+	eventually(t, "another supervisor gives it its traffic", func() bool { return httpGetBody(url) == "v1" })
+	if list := listContainers(t, c, s, roleInstance); len(list) != 1 || list[0].ID != before {
 		t.Errorf("after the supervisor was replaced there are %+v, not %s", list, before)
 	}
 
 	target["bake"] = "2s"
-	second := request(2, v2, target)
-	worker := lost(t, d, second)
-	eventually(t, "the new version runs beside the old one", func() bool { return len(listed(t, c, s, roleInstance)) == 2 })
+	second := newRequest(2, v2, target)
+	worker := startWorkerProcess(t, d, second)
+	eventually(t, "the new version runs beside the old one", func() bool { return len(listContainers(t, c, s, roleInstance)) == 2 })
 	worker.Process.Kill()
 	worker.Wait()
-	if again := must(t, d.Settle(t.Context(), deploy.Request{Attempt: second.Attempt, Environment: "shop", Target: target}, quiet{t})); again != url {
+	if again := requireSuccess(t, d.Settle(t.Context(), deploy.Request{Attempt: second.Attempt, Environment: "shop", Target: target}, testReporter{t})); again != url {
 		t.Errorf("the environment went from %s to %s", url, again)
 	}
-	if got := get(url); got != "v2" {
+	if got := httpGetBody(url); got != "v2" {
 		t.Errorf("after the worker was killed %s answers %s", url, got)
 	}
 
-	back := request(3, v1, target)
+	back := newRequest(3, v1, target)
 	back.Undo = v2
-	must(t, d.Deploy(t.Context(), back, nil, quiet{t}))
-	if got := get(url); got != "v1" {
+	requireSuccess(t, d.Deploy(t.Context(), back, nil, testReporter{t}))
+	if got := httpGetBody(url); got != "v1" {
 		t.Errorf("after the rollback %s answers %s", url, got)
 	}
 
-	gone := request(4, "", target)
+	gone := newRequest(4, "", target)
 	gone.Undo, gone.Action = v1, deploy.ActionRemove
-	must(t, d.Deploy(t.Context(), gone, nil, quiet{t}))
-	if list := listed(t, c, s, roleInstance); len(list) != 0 {
+	requireSuccess(t, d.Deploy(t.Context(), gone, nil, testReporter{t}))
+	if list := listContainers(t, c, s, roleInstance); len(list) != 0 {
 		t.Errorf("after the removal there are %+v", list)
 	}
-	if os.Getenv("PENSTOCK_LONG") != "" { // it waits for a while whether somebody has more to do
-		eventually(t, "a supervisor that has nothing to do goes", func() bool { return len(listed(t, c, s, roleSupervisor)) == 0 })
+	if os.Getenv("PENSTOCK_LONG") != "" { // slow, because the supervisor waits for its idle timeout
+		eventually(t, "a supervisor that has nothing to do goes", func() bool { return len(listContainers(t, c, s, roleSupervisor)) == 0 })
 	}
 }
 
-func TestASupervisorThatIsKilledInTheMiddleUndoes(t *testing.T) {
-	long(t)
+func TestDeploy_RollsBackAfterSupervisorCrash(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
-	c := engine(t)
-	d := installation(t)
-	s := scope{d.engine.Info().Installation, "shop"}
+	c := requireDocker(t)
+	d := newTestDriver(t)
+	s := envScope{d.engine.Info().Installation, "shop"}
 	target := map[string]any{"bind": "127.0.0.1", "healthTimeout": "30s", "bake": "10ms"}
-	url := must(t, d.Deploy(t.Context(), request(1, program(t, d, "conform", "v1", "ok"), target), nil, quiet{t}))
-	v2 := program(t, d, "conform", "v2", "ok")
+	url := requireSuccess(t, d.Deploy(t.Context(), newRequest(1, buildTestImage(t, d, "conform", "v1", "ok"), target), nil, testReporter{t}))
+	v2 := buildTestImage(t, d, "conform", "v2", "ok")
 	result := make(chan events.Result, 1)
 	go func() {
-		result <- d.Deploy(t.Context(), request(2, v2, map[string]any{"bind": "127.0.0.1", "healthTimeout": "30s", "bake": "1h"}), nil, quiet{t})
+		result <- d.Deploy(t.Context(), newRequest(2, v2, map[string]any{"bind": "127.0.0.1", "healthTimeout": "30s", "bake": "1h"}), nil, testReporter{t})
 	}()
-	eventually(t, "the new version has the traffic", func() bool { return get(url) == "v2" })
-	if _, err := c.ContainerKill(t.Context(), s.name(), client.ContainerKillOptions{}); err != nil {
+	eventually(t, "the new version has the traffic", func() bool { return httpGetBody(url) == "v2" })
+	if _, err := c.ContainerKill(t.Context(), s.resourceName(), client.ContainerKillOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if r := <-result; r.Outcome != events.Failed || r.Error.Code != "supervisor_lost" || r.Facts[deploy.FactUndone] != true {
 		t.Errorf("%+v %+v", r, r.Error)
 	}
-	if got, list := get(url), listed(t, c, s, roleInstance); got != "v1" || len(list) != 1 {
+	if got, list := httpGetBody(url), listContainers(t, c, s, roleInstance); got != "v1" || len(list) != 1 {
 		t.Errorf("%s answers %s, and there are %+v", url, got, list)
 	}
 }
 
-// lost starts a worker process that deploys r.
-func lost(t *testing.T, d *Driver, r deploy.Request) *exec.Cmd {
+// startWorkerProcess starts a worker process that deploys r.
+func startWorkerProcess(t *testing.T, d *Driver, r deploy.Request) *exec.Cmd {
 	t.Helper()
 	text, err := json.Marshal(r)
 	if err != nil {
@@ -176,46 +176,46 @@ func lost(t *testing.T, d *Driver, r deploy.Request) *exec.Cmd {
 	return cmd
 }
 
-// worker is the process that lost starts.
-func worker(installation, request string) {
+// workerMain is the main function of the process that startWorkerProcess starts.
+func workerMain(installation, request string) {
 	var r deploy.Request
 	if err := json.Unmarshal([]byte(request), &r); err != nil {
 		panic(err)
 	}
 	d := New(Options{})
 	d.Greet(events.ServerInfo{Installation: installation})
-	d.Deploy(context.Background(), r, nil, quiet{&testing.T{}})
+	d.Deploy(context.Background(), r, nil, testReporter{&testing.T{}})
 	os.Exit(0)
 }
 
-func TestContainersAreMadeAsTheTargetSays(t *testing.T) {
+func TestDeploy_AppliesContainerOptions(t *testing.T) {
 	t.Parallel()
-	c := engine(t)
-	d := installation(t)
-	s := scope{d.engine.Info().Installation, "shop"}
-	shared := "penstock-test-" + s.id()
-	if _, err := c.NetworkCreate(t.Context(), shared, client.NetworkCreateOptions{Labels: s.labels("shared")}); err != nil {
+	c := requireDocker(t)
+	d := newTestDriver(t)
+	s := envScope{d.engine.Info().Installation, "shop"}
+	shared := "penstock-test-" + s.shortHash()
+	if _, err := c.NetworkCreate(t.Context(), shared, client.NetworkCreateOptions{Labels: s.roleLabels("shared")}); err != nil {
 		t.Fatal(err)
 	}
-	named, _, _ := strings.Cut(program(t, d), "@")
+	named, _, _ := strings.Cut(buildTestImage(t, d), "@")
 	target := map[string]any{"supervisor": named, "bind": "127.0.0.1", "healthTimeout": "30s", "bake": "10ms", "containerPort": 9000, "command": []any{programPath, "conform", "v1"}, "args": []any{"ok"},
-		"healthCommand": []any{programPath, "healthy"}, "networks": []any{shared}, "volumes": []any{s.name() + ":/var/lib/shop:ro"}, "labels": map[string]any{"team": "shop"},
+		"healthCommand": []any{programPath, "healthy"}, "networks": []any{shared}, "volumes": []any{s.resourceName() + ":/var/lib/shop:ro"}, "labels": map[string]any{"team": "shop"},
 		"user": "1000:1000", "readOnly": true, "memory": "200m", "cpus": 0.5, "stopTimeout": "20s", "env": map[string]any{"REGION": "north"}}
-	url := must(t, d.Deploy(t.Context(), request(1, program(t, d, "nothing"), target), nil, quiet{t}))
-	if got := get(url); got != "v1" {
+	url := requireSuccess(t, d.Deploy(t.Context(), newRequest(1, buildTestImage(t, d, "nothing"), target), nil, testReporter{t}))
+	if got := httpGetBody(url); got != "v1" {
 		t.Fatalf("%s answers %s", url, got)
 	}
-	found, err := c.ContainerInspect(t.Context(), listed(t, c, s, roleInstance)[0].ID, client.ContainerInspectOptions{})
+	found, err := c.ContainerInspect(t.Context(), listContainers(t, c, s, roleInstance)[0].ID, client.ContainerInspectOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	x := found.Container
 	got := []any{x.Config.User, x.Config.Labels["team"], *x.Config.StopTimeout, x.HostConfig.ReadonlyRootfs, x.HostConfig.Memory, x.HostConfig.NanoCPUs, x.HostConfig.Binds, len(x.NetworkSettings.Networks)}
-	want := []any{"1000:1000", "shop", 20, true, int64(200 << 20), int64(5e8), []string{s.name() + ":/var/lib/shop:ro"}, 2}
+	want := []any{"1000:1000", "shop", 20, true, int64(200 << 20), int64(5e8), []string{s.resourceName() + ":/var/lib/shop:ro"}, 2}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("the container (-got +want):\n%s", diff)
 	}
-	if image := listed(t, c, s, roleSupervisor)[0].Image; image != named {
+	if image := listContainers(t, c, s, roleSupervisor)[0].Image; image != named {
 		t.Errorf("the supervisor is %s, not %s", image, named)
 	}
 	if env := strings.Join(x.Config.Env, "\n"); !strings.Contains(env, "REGION=north") || !strings.Contains(env, "PORT=9000") || !strings.Contains(env, "PENSTOCK_ENVIRONMENT=shop") {
@@ -223,25 +223,25 @@ func TestContainersAreMadeAsTheTargetSays(t *testing.T) {
 	}
 }
 
-func TestAPortThatSomebodyHasIsNotTaken(t *testing.T) {
+func TestDeploy_PortInUse(t *testing.T) {
 	t.Parallel()
-	c := engine(t)
-	d := installation(t)
+	c := requireDocker(t)
+	d := newTestDriver(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	r := d.Deploy(t.Context(), request(1, "sha256:", map[string]any{"bind": "127.0.0.1", "port": l.Addr().(*net.TCPAddr).Port}), nil, quiet{t})
+	r := d.Deploy(t.Context(), newRequest(1, "sha256:", map[string]any{"bind": "127.0.0.1", "port": l.Addr().(*net.TCPAddr).Port}), nil, testReporter{t})
 	if r.Error == nil || r.Error.Code != "port_unavailable" || r.Facts[deploy.FactUndone] != true {
 		t.Errorf("%+v %+v", r, r.Error)
 	}
-	if left := listed(t, c, scope{d.engine.Info().Installation, "shop"}, roleSupervisor); len(left) != 0 {
+	if left := listContainers(t, c, envScope{d.engine.Info().Installation, "shop"}, roleSupervisor); len(left) != 0 {
 		t.Errorf("there is %+v", left)
 	}
 }
 
-func TestWhatIsWrongWithATargetIsSaid(t *testing.T) {
+func TestDeploy_InvalidTarget(t *testing.T) {
 	for want, target := range map[string]map[string]any{
 		`unknown field "image"`:            {"image": "shop"},
 		`memory: "much" is not a size`:     {"memory": "much"},
@@ -249,7 +249,7 @@ func TestWhatIsWrongWithATargetIsSaid(t *testing.T) {
 		`bind: "here" is not an address`:   {"bind": "here"},
 		`between 0 and 65535`:              {"port": 70000},
 	} {
-		r := New(Options{}).Deploy(t.Context(), request(1, "", target), nil, quiet{t})
+		r := New(Options{}).Deploy(t.Context(), newRequest(1, "", target), nil, testReporter{t})
 		if r.Outcome != events.Failed || r.Error.Code != "invalid_target" || !strings.Contains(r.Error.Message, want) || r.Facts[deploy.FactUndone] != true {
 			t.Errorf("%v: %+v %+v", target, r, r.Error)
 		}

@@ -14,20 +14,20 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// Program gives the Docker engine of this host an image of this very program, which
-// starts it with args, and returns the image as an artifact. It is for tests and
-// measurements; Down removes it.
+// Program builds an image on the local Docker engine that runs the current
+// executable with args, and returns it as an artifact. It is for tests and
+// benchmarks. Down removes the image.
 func (d *Driver) Program(ctx context.Context, args ...string) (artifact string, err error) {
-	owner, err := d.owner(ctx)
+	owner, err := d.installationID(ctx)
 	if err != nil {
 		return "", err
 	}
-	c, _, err := connect(ctx, "")
+	c, _, err := connectEngine(ctx, "")
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
-	own, err := ownImage(ctx, c)
+	own, err := ensureSupervisorImage(ctx, c)
 	if err != nil {
 		return "", err
 	}
@@ -46,14 +46,14 @@ func (d *Driver) Program(ctx context.Context, args ...string) (artifact string, 
 	return name + "@" + found.ID, err
 }
 
-// Down ends and removes everything that the installation has on the Docker engine
-// of this host: containers, networks, volumes with what they hold, and images.
+// Down stops and removes all of the installation's containers, networks, volumes
+// (with their data) and images on the local Docker engine.
 func (d *Driver) Down(ctx context.Context) error {
-	owner, err := d.owner(ctx)
+	owner, err := d.installationID(ctx)
 	if err != nil {
 		return err
 	}
-	c, _, err := connect(ctx, "")
+	c, _, err := connectEngine(ctx, "")
 	if err != nil {
 		return err
 	}
@@ -65,9 +65,9 @@ func (d *Driver) Down(ctx context.Context) error {
 	errs = append(errs, err)
 	for _, x := range stacks.Items {
 		environments[x.Labels[labelEnvironment]] = true
-		errs = append(errs, (&stack{&site{scope: scope{owner, x.Labels[labelEnvironment]}, engine: c}}).down(ctx))
+		errs = append(errs, (&composeStack{&dockerHost{envScope: envScope{owner, x.Labels[labelEnvironment]}, engine: c}}).tearDown(ctx))
 	}
-	for _, role := range []string{roleSupervisor, roleInstance} { // a supervisor would start others
+	for _, role := range []string{roleSupervisor, roleInstance} { // supervisors first, or they would restart instances
 		list, err := c.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: ours.Clone().Add("label", labelRole+"="+role)})
 		errs = append(errs, err)
 		for _, x := range list.Items {
@@ -88,7 +88,7 @@ func (d *Driver) Down(ctx context.Context) error {
 		errs = append(errs, err)
 	}
 	for environment := range maps.Keys(environments) {
-		errs = append(errs, scope{owner, environment}.forget(ctx, c, nil, 0))
+		errs = append(errs, envScope{owner, environment}.pruneImages(ctx, c, nil, 0))
 	}
 	images, err := c.ImageList(ctx, client.ImageListOptions{Filters: ours})
 	errs = append(errs, err)
@@ -96,10 +96,11 @@ func (d *Driver) Down(ctx context.Context) error {
 		_, err := c.ImageRemove(ctx, x.ID, client.ImageRemoveOptions{Force: true})
 		errs = append(errs, err)
 	}
-	return errors.Join(append(errs, removeOthers(ctx, c, ""))...)
+	return errors.Join(append(errs, pruneSupervisorImages(ctx, c, ""))...)
 }
 
-// removeContainer returns when the container is gone, whoever removes it.
+// removeContainer removes a container and waits until it is gone, even if another
+// client is removing it.
 func removeContainer(ctx context.Context, c *client.Client, id string) error {
 	for {
 		_, err := c.ContainerRemove(ctx, id, client.ContainerRemoveOptions{Force: true, RemoveVolumes: true})
@@ -109,6 +110,6 @@ func removeContainer(ctx context.Context, c *client.Client, id string) error {
 		if !cerrdefs.IsConflict(err) || ctx.Err() != nil {
 			return err
 		}
-		time.Sleep(50 * time.Millisecond) // somebody else is at it
+		time.Sleep(50 * time.Millisecond) // removal is already in progress
 	}
 }

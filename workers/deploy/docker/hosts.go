@@ -15,107 +15,109 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/local"
 )
 
-// fleet are the hosts of an environment, in the order of their turns.
-type fleet []member
+// hostGroup is the hosts of an environment, in deployment order.
+type hostGroup []groupHost
 
-// member is one of them.
-type member struct {
-	name string // as the target has it
-	on   supervisor
-	end  func()
+// groupHost is one host of a hostGroup.
+type groupHost struct {
+	name       string // as written in the target
+	deployer   hostDeployer
+	disconnect func()
 }
 
-// supervisor is that of an environment on one host, as a *local.Remote reaches it.
-type supervisor interface {
+// hostDeployer deploys and inspects an environment on one host, through a supervisor
+// or with Docker Compose.
+type hostDeployer interface {
 	deploy.Watcher
 	deploy.Reader
 	Status(ctx context.Context, r deploy.Request) (local.State, error)
 	Output(ctx context.Context, r deploy.Request, after string) (events.DeployedOutput, error)
 }
 
-func newMember(s *site) member {
+func newGroupHost(s *dockerHost) groupHost {
 	if s.config.Compose != "" {
-		return member{s.host, &stack{s}, s.close}
+		return groupHost{s.host, &composeStack{s}, s.close}
 	}
-	return member{s.host, published{&local.Remote{Site: func(deploy.Request) (host.Site, error) { return s, nil }}, s}, s.close}
+	return groupHost{s.host, supervisorClient{&local.Remote{Site: func(deploy.Request) (host.Site, error) { return s, nil }}, s}, s.close}
 }
 
-// published is a host whose results say where the environment answers, as it is
-// seen from outside of the supervisor's container.
-type published struct {
+// supervisorClient deploys through a host's supervisor. It replaces the URL in
+// results with the one that is reachable from outside the supervisor's container.
+type supervisorClient struct {
 	*local.Remote
-	site *site
+	site *dockerHost
 }
 
-func (p published) Deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
-	result := p.addressed(p.Remote.Deploy(ctx, r, from, to))
+func (p supervisorClient) Deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
+	result := p.withPublishedURL(p.Remote.Deploy(ctx, r, from, to))
 	if r.Action == deploy.ActionRemove && result.Outcome == events.Succeeded {
-		if err := p.site.forget(ctx, p.site.engine, nil, 0); err != nil {
+		if err := p.site.pruneImages(ctx, p.site.engine, nil, 0); err != nil {
 			to.Note("images stay on the Docker host: " + err.Error())
 		}
 	}
 	return result
 }
 
-func (p published) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter) events.Result {
-	return p.addressed(p.Remote.Settle(ctx, r, to))
+func (p supervisorClient) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter) events.Result {
+	return p.withPublishedURL(p.Remote.Settle(ctx, r, to))
 }
 
-func (p published) addressed(r events.Result) events.Result {
+func (p supervisorClient) withPublishedURL(r events.Result) events.Result {
 	if r.Outputs["url"] != nil {
-		r.Outputs["url"] = p.site.url()
+		r.Outputs["url"] = p.site.publishedURL()
 	}
 	return r
 }
 
-func (f fleet) close() {
+func (f hostGroup) close() {
 	for _, m := range f {
-		m.end()
+		m.disconnect()
 	}
 }
 
-// deploy takes r to each host in turn. When one fails, those before it go back to
-// what they had.
-func (f fleet) deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
-	if result, ok := f.prefetch(ctx, r, from, to); !ok {
+// deploy deploys r to each host in turn. If one fails, the earlier hosts are rolled
+// back.
+func (f hostGroup) deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
+	if result, ok := f.prefetchArtifact(ctx, r, from, to); !ok {
 		return result
 	}
 	var done []events.Result
 	before := make([]local.State, len(f))
 	for i, m := range f {
-		if r.Step > 0 && i < len(f)-1 { // its result does not say which weight there was
+		if r.Step > 0 && i < len(f)-1 { // the result does not include the previous weight
 			var err error
-			if before[i], err = m.on.Status(ctx, r); err != nil {
+			if before[i], err = m.deployer.Status(ctx, r); err != nil {
 				why := driver.Untouched(ctx, driver.Unavailable(fmt.Errorf("its state is unknown: %w", err)))
-				return driver.WithServed(f.back(ctx, r, before[:i], done, why, from, to), i > 0 && takesTraffic(r))
+				return driver.WithServed(f.rollBack(ctx, r, before[:i], done, why, from, to), i > 0 && takesTraffic(r))
 			}
 		}
-		result := m.on.Deploy(ctx, r, from, f.reporter(m, to))
+		result := m.deployer.Deploy(ctx, r, from, f.hostReporter(m, to))
 		if result.Outcome != events.Succeeded {
 			served := driver.Served(result) || i > 0 && takesTraffic(r)
-			return driver.WithServed(f.back(ctx, r, before[:i], done, f.named(m, result), from, to), served)
+			return driver.WithServed(f.rollBack(ctx, r, before[:i], done, f.prefixHostName(m, result), from, to), served)
 		}
 		done = append(done, result)
 	}
-	return merge(done)
+	return mergeResults(done)
 }
 
-// prefetch copies the artifact of a rollback or restart to every host before any of
-// them changes. It may be gone from its source and remain on only some hosts.
-func (f fleet) prefetch(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) (failure events.Result, ok bool) {
+// prefetchArtifact copies the artifact of a rollback or restart to every host before
+// any host changes, because it may be gone from its source and remain on only some
+// hosts.
+func (f hostGroup) prefetchArtifact(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) (failure events.Result, ok bool) {
 	if len(f) < 2 || r.Redeploy == "" || r.Undo != "" {
 		return failure, true
 	}
 	for _, m := range f {
-		p, isHost := m.on.(published)
+		p, isHost := m.deployer.(supervisorClient)
 		if !isHost {
 			continue
 		}
 		if err := p.site.connect(ctx); err != nil {
-			return f.named(m, driver.Untouched(ctx, err)), false
+			return f.prefixHostName(m, driver.Untouched(ctx, err)), false
 		}
-		if err := p.site.Bring(ctx, r, from, f.reporter(m, to)); err != nil {
-			return f.named(m, driver.Untouched(ctx, driver.ArtifactUnavailable(r.Artifact, err))), false
+		if err := p.site.Bring(ctx, r, from, f.hostReporter(m, to)); err != nil {
+			return f.prefixHostName(m, driver.Untouched(ctx, driver.ArtifactUnavailable(r.Artifact, err))), false
 		}
 	}
 	return failure, true
@@ -124,28 +126,29 @@ func (f fleet) prefetch(ctx context.Context, r deploy.Request, from workers.Arti
 // takesTraffic reports whether a host that has completed r sends traffic to it.
 func takesTraffic(r deploy.Request) bool { return r.Step == 0 || r.Weight > 0 }
 
-// back takes r back on the hosts that have it, because of what happened on
-// another one. If nobody knows what is there, everything stays for a person.
-func (f fleet) back(ctx context.Context, r deploy.Request, before []local.State, done []events.Result, why events.Result, from workers.Artifacts, to deploy.Reporter) events.Result {
-	if undone, _ := why.Facts[deploy.FactUndone].(bool); !undone && len(done) > 0 {
-		return why
+// rollBack rolls back r on the hosts that completed it, after another host failed
+// with cause. If the failed host's state is unknown, it changes nothing and leaves
+// the decision to an operator.
+func (f hostGroup) rollBack(ctx context.Context, r deploy.Request, before []local.State, done []events.Result, cause events.Result, from workers.Artifacts, to deploy.Reporter) events.Result {
+	if undone, _ := cause.Facts[deploy.FactUndone].(bool); !undone && len(done) > 0 {
+		return cause
 	}
 	ctx = context.WithoutCancel(ctx)
 	for i := len(done) - 1; i >= 0; i-- {
 		m := f[i]
 		to.Progress("going back on " + m.name)
-		for _, step := range reverse(r, before[i], done[i]) {
-			if result := m.on.Deploy(ctx, step, from, f.reporter(m, to)); result.Outcome != events.Succeeded {
+		for _, step := range rollbackRequests(r, before[i], done[i]) {
+			if result := m.deployer.Deploy(ctx, step, from, f.hostReporter(m, to)); result.Outcome != events.Succeeded {
 				return events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "undo_failed",
-					Message: fmt.Sprintf("%s; going back on %s failed too: %s", why.Error.Message, m.name, result.Error.Message)}}
+					Message: fmt.Sprintf("%s; going back on %s failed too: %s", cause.Error.Message, m.name, result.Error.Message)}}
 			}
 		}
 	}
-	return why
+	return cause
 }
 
-// reverse gives the requests that bring back what a host had before r.
-func reverse(r deploy.Request, before local.State, done events.Result) []deploy.Request {
+// rollbackRequests returns the requests that restore a host's state from before r.
+func rollbackRequests(r deploy.Request, before local.State, done events.Result) []deploy.Request {
 	artifact, _ := done.Outputs["artifact"].(string)
 	previous, _ := done.Outputs["previous"].(string)
 	share, undo := r, r
@@ -161,22 +164,23 @@ func reverse(r deploy.Request, before local.State, done events.Result) []deploy.
 	return []deploy.Request{undo, share}
 }
 
-// settle asks each host what became of an attempt.
-func (f fleet) settle(ctx context.Context, r deploy.Request, to deploy.Reporter) events.Result {
+// resolveAttempt queries each host for the outcome of an attempt and combines the
+// results.
+func (f hostGroup) resolveAttempt(ctx context.Context, r deploy.Request, to deploy.Reporter) events.Result {
 	var done []events.Result
 	var failed []events.Result
 	var where string
 	for _, m := range f {
-		result := m.on.Settle(ctx, r, f.reporter(m, to))
+		result := m.deployer.Settle(ctx, r, f.hostReporter(m, to))
 		if result.Outcome == events.Succeeded {
 			done = append(done, result)
 			continue
 		}
-		failed, where = append(failed, f.named(m, result)), m.name
+		failed, where = append(failed, f.prefixHostName(m, result)), m.name
 	}
 	switch {
 	case len(failed) == 0:
-		return merge(done)
+		return mergeResults(done)
 	case len(done) == 0:
 		unsure := slices.IndexFunc(failed, func(r events.Result) bool { return r.Facts[deploy.FactUndone] != true })
 		return driver.WithServed(failed[max(0, unsure)], slices.ContainsFunc(failed, driver.Served))
@@ -188,27 +192,28 @@ func (f fleet) settle(ctx context.Context, r deploy.Request, to deploy.Reporter)
 		Message: fmt.Sprintf("%d of %d hosts have it, and %s does not; deploy it again, or roll it back", len(done), len(f), where)}}, takesTraffic(r))
 }
 
-// watch adds up what the routers have seen. Times are those of the slowest host.
-func (f fleet) watch(ctx context.Context, r deploy.Request, window time.Duration) (deploy.Seen, error) {
+// collectTraffic sums the traffic metrics of all routers. Latencies are those of the
+// slowest host.
+func (f hostGroup) collectTraffic(ctx context.Context, r deploy.Request, window time.Duration) (deploy.Seen, error) {
 	var all deploy.Seen
 	for _, m := range f {
-		seen, err := m.on.Watch(ctx, r, window)
+		seen, err := m.deployer.Watch(ctx, r, window)
 		if err != nil {
 			return all, err
 		}
 		all.Window = max(all.Window, seen.Window)
-		all.New, all.Old = sum(all.New, seen.New), sum(all.Old, seen.Old)
+		all.New, all.Old = addTraffic(all.New, seen.New), addTraffic(all.Old, seen.Old)
 	}
 	return all, nil
 }
 
-func sum(a, b deploy.Traffic) deploy.Traffic {
+func addTraffic(a, b deploy.Traffic) deploy.Traffic {
 	return deploy.Traffic{Requests: a.Requests + b.Requests, Errors: a.Errors + b.Errors,
 		P50: max(a.P50, b.P50), P95: max(a.P95, b.P95), P99: max(a.P99, b.P99)}
 }
 
-// merge makes one result of those of all hosts: what can be counted is added up.
-func merge(done []events.Result) events.Result {
+// mergeResults combines the results of all hosts, summing their numeric outputs.
+func mergeResults(done []events.Result) events.Result {
 	all := done[0]
 	all.Outputs = maps.Clone(all.Outputs)
 	for _, r := range done[1:] {
@@ -222,8 +227,9 @@ func merge(done []events.Result) events.Result {
 	return all
 }
 
-// named says on which host something failed, if there are several.
-func (f fleet) named(m member, r events.Result) events.Result {
+// prefixHostName adds the host's name to a result's error if the group has several
+// hosts.
+func (f hostGroup) prefixHostName(m groupHost, r events.Result) events.Result {
 	if len(f) > 1 && r.Error != nil {
 		e := *r.Error
 		e.Message = m.name + ": " + e.Message
@@ -232,7 +238,7 @@ func (f fleet) named(m member, r events.Result) events.Result {
 	return r
 }
 
-func (f fleet) reporter(m member, to deploy.Reporter) deploy.Reporter {
+func (f hostGroup) hostReporter(m groupHost, to deploy.Reporter) deploy.Reporter {
 	if len(f) == 1 {
 		return to
 	}

@@ -31,15 +31,15 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/registry"
 )
 
-// supervisorImage is the repository of the images that are made of this program.
+// supervisorImage is the repository of the images built from the current executable.
 const supervisorImage = "penstock-supervisor"
 
-// programPath is where a program is in an image made of it.
+// programPath is the path of the executable in an image built from it.
 const programPath = "/penstock"
 
-// self is the program that is running: its file, which stays the same when
-// somebody puts a newer one in its place, and its digest.
-var self = sync.OnceValues(func() (executable, error) {
+// currentExecutable returns the path and digest of the running executable. On Linux
+// the path stays valid even if an upgrade replaces the file.
+var currentExecutable = sync.OnceValues(func() (executable, error) {
 	path, err := os.Executable()
 	if runtime.GOOS == "linux" {
 		path = fmt.Sprintf("/proc/%d/exe", os.Getpid())
@@ -59,10 +59,10 @@ var self = sync.OnceValues(func() (executable, error) {
 
 type executable struct{ path, digest string }
 
-// ownImage loads the image of this very program into the engine, unless it is
-// there, and removes those of earlier versions that nothing uses.
-func ownImage(ctx context.Context, c *client.Client) (string, error) {
-	p, err := self()
+// ensureSupervisorImage loads an image of the current executable into the engine if
+// it is missing, and removes unused images of earlier versions.
+func ensureSupervisorImage(ctx context.Context, c *client.Client) (string, error) {
+	p, err := currentExecutable()
 	if err != nil {
 		return "", fmt.Errorf("the supervisor's image: %w", err)
 	}
@@ -78,19 +78,19 @@ func ownImage(ctx context.Context, c *client.Client) (string, error) {
 		return "", fmt.Errorf("the Docker engine runs on %s/%s and this worker on %s/%s; name an image of Penstock for the engine in the environment's target (docker: {supervisor: IMAGE})",
 			engine.Os, engine.Arch, runtime.GOOS, runtime.GOARCH)
 	}
-	files, err := needs(p.path)
+	files, err := sharedLibraries(p.path)
 	if err != nil {
 		return "", fmt.Errorf("the supervisor's image: %w", err)
 	}
 	files[programPath] = p.path
-	if err := load(ctx, c, tag, files, []string{programPath}, nil); err != nil {
+	if err := loadScratchImage(ctx, c, tag, files, []string{programPath}, nil); err != nil {
 		return "", fmt.Errorf("the supervisor's image: %w", err)
 	}
-	return tag, removeOthers(ctx, c, tag)
+	return tag, pruneSupervisorImages(ctx, c, tag)
 }
 
-// removeOthers removes images of this program that no container uses.
-func removeOthers(ctx context.Context, c *client.Client, tag string) error {
+// pruneSupervisorImages removes the unused supervisor images other than tag.
+func pruneSupervisorImages(ctx context.Context, c *client.Client, tag string) error {
 	list, err := c.ImageList(ctx, client.ImageListOptions{Filters: client.Filters{}.Add("reference", supervisorImage)})
 	if err != nil {
 		return err
@@ -98,18 +98,18 @@ func removeOthers(ctx context.Context, c *client.Client, tag string) error {
 	for _, image := range list.Items {
 		for _, t := range image.RepoTags {
 			if t != tag {
-				c.ImageRemove(ctx, t, client.ImageRemoveOptions{PruneChildren: true}) // refused while it is in use
+				c.ImageRemove(ctx, t, client.ImageRemoveOptions{PruneChildren: true}) // fails if the image is in use
 			}
 		}
 	}
 	return nil
 }
 
-// needs are the interpreter and the libraries of a program that is linked
-// dynamically, as ldd names them.
-func needs(path string) (map[string]string, error) {
+// sharedLibraries returns the ELF interpreter and shared libraries that ldd lists
+// for a dynamically linked executable.
+func sharedLibraries(path string) (map[string]string, error) {
 	files := map[string]string{}
-	if alone, err := isStatic(path); err != nil || alone {
+	if static, err := isStatic(path); err != nil || static {
 		return files, err
 	}
 	out, err := exec.Command("ldd", path).Output()
@@ -126,7 +126,7 @@ func needs(path string) (map[string]string, error) {
 	return files, nil
 }
 
-// isStatic reports whether a program runs without an interpreter.
+// isStatic reports whether an executable is statically linked.
 func isStatic(path string) (bool, error) {
 	f, err := elf.Open(path)
 	if err != nil {
@@ -136,12 +136,12 @@ func isStatic(path string) (bool, error) {
 	return !slices.ContainsFunc(f.Progs, func(p *elf.Prog) bool { return p.Type == elf.PT_INTERP }), nil
 }
 
-// load gives the engine an image FROM scratch that holds files, by their path
-// there, and starts command.
-func load(ctx context.Context, c *client.Client, tag string, files map[string]string, command []string, labels map[string]string) error {
+// loadScratchImage loads a FROM scratch image into the engine, with command as its
+// entrypoint. files maps paths in the image to local paths.
+func loadScratchImage(ctx context.Context, c *client.Client, tag string, files map[string]string, command []string, labels map[string]string) error {
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
 		out, in := io.Pipe()
-		go func() { in.CloseWithError(pack(in, files)) }()
+		go func() { in.CloseWithError(writeLayer(in, files)) }()
 		return out, nil
 	}, tarball.WithCompression(compression.None))
 	if err != nil {
@@ -151,7 +151,7 @@ func load(ctx context.Context, c *client.Client, tag string, files map[string]st
 	if err != nil {
 		return err
 	}
-	image, err = mutate.ConfigFile(image, configured(image, command, labels))
+	image, err = mutate.ConfigFile(image, imageConfig(image, command, labels))
 	if err != nil {
 		return err
 	}
@@ -167,20 +167,20 @@ func load(ctx context.Context, c *client.Client, tag string, files map[string]st
 		return err
 	}
 	defer loaded.Close()
-	said, err := io.ReadAll(loaded)
+	response, err := io.ReadAll(loaded)
 	if err != nil {
 		return err
 	}
 	if _, err := c.ImageInspect(ctx, tag); err != nil {
-		return fmt.Errorf("the engine did not load it: %s", cmp.Or(lastLine(string(said)), err.Error()))
+		return fmt.Errorf("the engine did not load it: %s", cmp.Or(lastLine(string(response)), err.Error()))
 	}
 	return nil
 }
 
-func configured(image v1.Image, command []string, labels map[string]string) *v1.ConfigFile {
+func imageConfig(image v1.Image, command []string, labels map[string]string) *v1.ConfigFile {
 	config, err := image.ConfigFile()
 	if err != nil {
-		config = &v1.ConfigFile{} // unreachable: it is in memory
+		config = &v1.ConfigFile{} // unreachable: the image is in memory
 	}
 	config = config.DeepCopy()
 	config.OS, config.Architecture = "linux", runtime.GOARCH
@@ -188,8 +188,8 @@ func configured(image v1.Image, command []string, labels map[string]string) *v1.
 	return config
 }
 
-// pack writes files as a layer, which is the same for the same files.
-func pack(w io.Writer, files map[string]string) error {
+// writeLayer writes files as a reproducible tar layer.
+func writeLayer(w io.Writer, files map[string]string) error {
 	out := tar.NewWriter(w)
 	for _, at := range slices.Sorted(maps.Keys(files)) {
 		if err := registry.WriteProgram(out, strings.TrimPrefix(at, "/"), files[at], time.Time{}); err != nil {

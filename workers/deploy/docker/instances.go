@@ -36,21 +36,21 @@ const (
 	labelArtifact = "penstock.artifact"
 )
 
-// containers are instances that run as containers on the network of their
-// environment.
-type containers struct {
-	scope
-	engine *client.Client
-	dir    string // of the supervisor
-	log    *slog.Logger
-	limits container.LogConfig
+// containerRuntime runs instances as containers on their environment's network.
+type containerRuntime struct {
+	envScope
+	engine    *client.Client
+	dir       string // the supervisor's data directory
+	log       *slog.Logger
+	logConfig container.LogConfig
 }
 
-var _ host.Instances = (*containers)(nil)
+var _ host.Instances = (*containerRuntime)(nil)
 
-// logLimits keep what containers print from filling the disk, where the engine
-// would keep it without a limit.
-func logLimits(ctx context.Context, engine *client.Client) (container.LogConfig, error) {
+// rotatingLogConfig returns a log configuration that keeps container logs from
+// filling the disk if the engine uses the json-file driver, which has no limit by
+// default.
+func rotatingLogConfig(ctx context.Context, engine *client.Client) (container.LogConfig, error) {
 	info, err := engine.Info(ctx, client.InfoOptions{})
 	if err != nil || info.Info.LoggingDriver != "json-file" {
 		return container.LogConfig{}, err
@@ -59,45 +59,46 @@ func logLimits(ctx context.Context, engine *client.Client) (container.LogConfig,
 }
 
 // Verify implements host.Instances.
-func (h *containers) Verify(ctx context.Context, r deploy.Release) error {
-	if _, _, err := h.find(ctx, h.engine, r.Artifact); err != nil {
+func (h *containerRuntime) Verify(ctx context.Context, r deploy.Release) error {
+	if _, _, err := h.findImage(ctx, h.engine, r.Artifact); err != nil {
 		return fmt.Errorf("image %s is not on the Docker host: %w", r.Artifact, err)
 	}
 	return nil
 }
 
 // Prune implements host.Instances.
-func (h *containers) Prune(inUse []string) {
-	if err := h.forget(context.Background(), h.engine, inUse, keepImages); err != nil {
+func (h *containerRuntime) Prune(inUse []string) {
+	if err := h.pruneImages(context.Background(), h.engine, inUse, retainedImages); err != nil {
 		h.log.Warn("old images stay", "error", err)
 	}
 }
 
-// Secrets implements host.Instances. Whoever may ask the engine sees variables, and
-// the engine keeps them on its disk. The image may run as any user.
-func (h *containers) Secrets() host.Secrets {
+// Secrets implements host.Instances. Secrets are passed only as files, because the
+// engine stores environment variables on disk and shows them to any API client. The
+// files are world-readable because the image may run as any user.
+func (h *containerRuntime) Secrets() host.Secrets {
 	return host.Secrets{Dir: secretsDir, Seen: secretsDir, Perm: 0o644, Only: true}
 }
 
 // Start implements host.Instances.
-func (h *containers) Start(ctx context.Context, r deploy.Release, name string, out io.WriteCloser) (host.Instance, error) {
-	ref, image, err := h.find(ctx, h.engine, r.Artifact)
+func (h *containerRuntime) Start(ctx context.Context, r deploy.Release, name string, out io.WriteCloser) (host.Instance, error) {
+	ref, image, err := h.findImage(ctx, h.engine, r.Artifact)
 	if err != nil {
 		return nil, startFailure(r, err)
 	}
-	var set options
+	var set containerOptions
 	if err := deploy.Decode(r.Options, &set); err != nil {
 		return nil, startFailure(r, err)
 	}
-	made, err := h.create(ctx, r, set, ref, port(set, r, image), name)
+	made, err := h.createContainer(ctx, r, set, ref, applicationPort(set, r, image), name)
 	if err != nil {
 		return nil, startFailure(r, err)
 	}
 	_, err = h.engine.ContainerStart(ctx, made, client.ContainerStartOptions{})
 	if err == nil {
 		var in *instance
-		if in, err = h.instance(ctx, made); err == nil {
-			go in.follow(out, time.Time{})
+		if in, err = h.inspectInstance(ctx, made); err == nil {
+			go in.streamLogsUntilExit(out, time.Time{})
 			return in, nil
 		}
 	}
@@ -109,11 +110,11 @@ func startFailure(r deploy.Release, err error) error {
 	return &deploy.Failure{Code: "start_failed", Message: fmt.Sprintf("a container of %s cannot be started: %v", r.Artifact, err)}
 }
 
-// port is where the application listens: where it is told to, or on the one
-// port that its image exposes.
-func port(set options, r deploy.Release, image *image.InspectResponse) int {
-	if set.ContainerPort != 0 {
-		return set.ContainerPort
+// applicationPort returns the port that the application listens on: the configured
+// one, the only one that its image exposes, or the default.
+func applicationPort(opts containerOptions, r deploy.Release, image *image.InspectResponse) int {
+	if opts.ContainerPort != 0 {
+		return opts.ContainerPort
 	}
 	if n, err := strconv.Atoi(r.Settings.Env["PORT"]); err == nil {
 		return n
@@ -128,16 +129,16 @@ func port(set options, r deploy.Release, image *image.InspectResponse) int {
 	return defaultPort
 }
 
-// defaultPort is where an application listens when nothing else is said.
+// defaultPort is the application's port if none is configured or exposed.
 const defaultPort = 8080
 
-func (h *containers) create(ctx context.Context, r deploy.Release, set options, ref string, port int, name string) (string, error) {
-	config, hostConfig, err := set.container()
+func (h *containerRuntime) createContainer(ctx context.Context, r deploy.Release, opts containerOptions, ref string, port int, name string) (string, error) {
+	config, hostConfig, err := opts.toDockerConfig()
 	if err != nil {
 		return "", err
 	}
 	config.Image, config.Cmd = ref, r.Settings.Args
-	maps.Copy(config.Labels, h.labels(roleInstance))
+	maps.Copy(config.Labels, h.roleLabels(roleInstance))
 	maps.Copy(config.Labels, map[string]string{labelName: name, labelAttempt: r.Attempt, labelRun: r.Run, labelArtifact: r.Artifact, labelPort: strconv.Itoa(port)})
 	env := maps.Clone(r.Environ)
 	maps.Copy(env, r.Settings.Env)
@@ -148,12 +149,12 @@ func (h *containers) create(ctx context.Context, r deploy.Release, set options, 
 	if len(r.Secrets) > 0 {
 		hostConfig.Binds = append(slices.Clone(hostConfig.Binds), h.secretsVolume()+":"+secretsDir+":ro,z,nocopy")
 	}
-	hostConfig.NetworkMode, hostConfig.LogConfig = container.NetworkMode(h.name()), h.limits
-	made, err := h.numbered(ctx, client.ContainerCreateOptions{Config: config, HostConfig: hostConfig})
+	hostConfig.NetworkMode, hostConfig.LogConfig = container.NetworkMode(h.resourceName()), h.logConfig
+	made, err := h.createNumbered(ctx, client.ContainerCreateOptions{Config: config, HostConfig: hostConfig})
 	if err != nil {
 		return "", err
 	}
-	for _, other := range set.Networks {
+	for _, other := range opts.Networks {
 		if _, err := h.engine.NetworkConnect(ctx, other, client.NetworkConnectOptions{Container: made.ID}); err != nil {
 			_, removed := h.engine.ContainerRemove(context.WithoutCancel(ctx), made.ID, client.ContainerRemoveOptions{Force: true})
 			return "", errors.Join(networkError(other, err), removed)
@@ -162,18 +163,19 @@ func (h *containers) create(ctx context.Context, r deploy.Release, set options, 
 	return made.ID, nil
 }
 
-// numbered makes a container whose name ends with the lowest free number.
-func (h *containers) numbered(ctx context.Context, o client.ContainerCreateOptions) (client.ContainerCreateResult, error) {
+// createNumbered creates a container whose name ends with the lowest free number.
+func (h *containerRuntime) createNumbered(ctx context.Context, o client.ContainerCreateOptions) (client.ContainerCreateResult, error) {
 	for n := 1; ; n++ {
-		o.Name = fmt.Sprintf("%s-%d", h.name(), n)
+		o.Name = fmt.Sprintf("%s-%d", h.resourceName(), n)
 		if made, err := h.engine.ContainerCreate(ctx, o); !cerrdefs.IsConflict(err) || n == 1000 {
 			return made, err
 		}
 	}
 }
 
-// container is what the options mean to the engine.
-func (o options) container() (*container.Config, *container.HostConfig, error) {
+// toDockerConfig converts the options to the Docker API's container and host
+// configuration.
+func (o containerOptions) toDockerConfig() (*container.Config, *container.HostConfig, error) {
 	c := &container.Config{Entrypoint: o.Command, User: o.User, Labels: maps.Clone(o.Labels)}
 	if c.Labels == nil {
 		c.Labels = map[string]string{}
@@ -198,8 +200,8 @@ func (o options) container() (*container.Config, *container.HostConfig, error) {
 }
 
 // Adopt implements host.Instances.
-func (h *containers) Adopt(ctx context.Context, keep []deploy.Release, out func(string) (io.WriteCloser, error)) (map[string][]host.Instance, error) {
-	list, err := h.engine.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: h.filter(roleInstance)})
+func (h *containerRuntime) Adopt(ctx context.Context, keep []deploy.Release, out func(string) (io.WriteCloser, error)) (map[string][]host.Instance, error) {
+	list, err := h.engine.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: h.roleFilter(roleInstance)})
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +209,7 @@ func (h *containers) Adopt(ctx context.Context, keep []deploy.Release, out func(
 	for _, c := range list.Items {
 		of := slices.IndexFunc(keep, func(r deploy.Release) bool { return r.Attempt == c.Labels[labelAttempt] })
 		if of >= 0 && len(adopted[keep[of].Attempt]) < keep[of].Settings.Instances {
-			in, err := h.adopt(ctx, c, keep[of], out)
+			in, err := h.adoptContainer(ctx, c, keep[of], out)
 			if err == nil {
 				adopted[keep[of].Attempt] = append(adopted[keep[of].Attempt], in)
 				continue
@@ -221,10 +223,10 @@ func (h *containers) Adopt(ctx context.Context, keep []deploy.Release, out func(
 	return adopted, nil
 }
 
-// adopt goes on with an instance where the supervisor before this one ended. One
-// that has ended, too, as all do with their host, is started again, unless it has
-// lost its secrets, which were in memory.
-func (h *containers) adopt(ctx context.Context, c container.Summary, r deploy.Release, open func(string) (io.WriteCloser, error)) (*instance, error) {
+// adoptContainer takes over an instance from the previous supervisor. A stopped
+// container, as after a host reboot, is restarted unless it lost its in-memory
+// secrets.
+func (h *containerRuntime) adoptContainer(ctx context.Context, c container.Summary, r deploy.Release, open func(string) (io.WriteCloser, error)) (*instance, error) {
 	if c.State != container.StateRunning {
 		if _, err := os.Stat(filepath.Join(secretsDir, c.Labels[labelName])); err != nil && len(r.Secrets) > 0 {
 			return nil, errors.New("its secrets were in memory only")
@@ -233,7 +235,7 @@ func (h *containers) adopt(ctx context.Context, c container.Summary, r deploy.Re
 			return nil, err
 		}
 	}
-	in, err := h.instance(ctx, c.ID)
+	in, err := h.inspectInstance(ctx, c.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -245,40 +247,40 @@ func (h *containers) adopt(ctx context.Context, c container.Summary, r deploy.Re
 	if err != nil {
 		return nil, err
 	}
-	go in.follow(out, read)
+	go in.streamLogsUntilExit(out, read)
 	return in, nil
 }
 
-// instance is a container that runs.
+// instance is a running container.
 type instance struct {
-	engine    *client.Client
-	log       *slog.Logger
-	id        string
-	name      string // as the supervisor has it
-	container string
-	address   string
-	started   time.Time
-	done      chan struct{}
-	exit      string // how it ended; read after done
+	engine        *client.Client
+	log           *slog.Logger
+	id            string
+	name          string // the supervisor's name for the instance
+	containerName string
+	address       string
+	started       time.Time
+	done          chan struct{}
+	exitReason    string // valid after done is closed
 }
 
-func (h *containers) instance(ctx context.Context, id string) (*instance, error) {
+func (h *containerRuntime) inspectInstance(ctx context.Context, id string) (*instance, error) {
 	found, err := h.engine.ContainerInspect(ctx, id, client.ContainerInspectOptions{})
 	if err != nil {
 		return nil, err
 	}
 	c := found.Container
-	in := &instance{engine: h.engine, log: h.log, id: id, name: c.Config.Labels[labelName], container: strings.TrimPrefix(c.Name, "/"), done: make(chan struct{})}
+	in := &instance{engine: h.engine, log: h.log, id: id, name: c.Config.Labels[labelName], containerName: strings.TrimPrefix(c.Name, "/"), done: make(chan struct{})}
 	in.started, _ = time.Parse(time.RFC3339Nano, c.State.StartedAt)
-	if at := c.NetworkSettings.Networks[h.name()]; at != nil && at.IPAddress.IsValid() { // an invalid one has ended already
+	if at := c.NetworkSettings.Networks[h.resourceName()]; at != nil && at.IPAddress.IsValid() { // the address is invalid if the container has already exited
 		in.address = net.JoinHostPort(at.IPAddress.String(), c.Config.Labels[labelPort])
 	}
 	return in, nil
 }
 
-// follow copies what the container prints to out, from a time on, until it has
-// ended, and removes it.
-func (in *instance) follow(out io.WriteCloser, since time.Time) {
+// streamLogsUntilExit copies the container's logs from since onward to out until the
+// container exits, and then removes it.
+func (in *instance) streamLogsUntilExit(out io.WriteCloser, since time.Time) {
 	ctx := context.Background()
 	defer close(in.done)
 	defer out.Close()
@@ -288,33 +290,34 @@ func (in *instance) follow(out io.WriteCloser, since time.Time) {
 			defer close(copied)
 			in.copyLogs(ctx, out, since)
 		}()
-		ended := in.wait(ctx)
+		ended := in.waitForExit(ctx)
 		since = time.Now()
 		if ended {
 			<-copied
 			break
 		}
-		time.Sleep(time.Second) // the engine is away; its containers may go on
+		time.Sleep(time.Second) // the engine is unreachable, but its containers may still be running
 	}
 	if err := removeContainer(ctx, in.engine, in.id); err != nil {
-		in.log.Warn("an ended container stays", "container", in.container, "error", err)
+		in.log.Warn("an ended container stays", "container", in.containerName, "error", err)
 	}
 }
 
-// wait returns when the container has ended, or false when the engine does not say.
-func (in *instance) wait(ctx context.Context) bool {
+// waitForExit waits for the container to exit. It returns false if the engine fails
+// to report the exit.
+func (in *instance) waitForExit(ctx context.Context) bool {
 	waited := in.engine.ContainerWait(ctx, in.id, client.ContainerWaitOptions{Condition: container.WaitConditionNotRunning})
 	select {
 	case end := <-waited.Result:
-		in.exit = in.ended(ctx, int(end.StatusCode))
+		in.exitReason = in.describeExit(ctx, int(end.StatusCode))
 		return true
 	case err := <-waited.Error:
-		in.exit = "somebody removed it"
+		in.exitReason = "somebody removed it"
 		return cerrdefs.IsNotFound(err)
 	}
 }
 
-func (in *instance) ended(ctx context.Context, code int) string {
+func (in *instance) describeExit(ctx context.Context, code int) string {
 	found, err := in.engine.ContainerInspect(ctx, in.id, client.ContainerInspectOptions{})
 	switch {
 	case err == nil && found.Container.State.OOMKilled:
@@ -343,15 +346,15 @@ func (in *instance) copyLogs(ctx context.Context, out io.Writer, since time.Time
 	demultiplex(out, out, logs)
 }
 
-// The methods of host.Instance.
+// These methods implement host.Instance.
 
 func (in *instance) Name() string          { return in.name }
-func (in *instance) String() string        { return "container " + in.container }
+func (in *instance) String() string        { return "container " + in.containerName }
 func (in *instance) PID() int              { return 0 }
 func (in *instance) Address() string       { return in.address }
 func (in *instance) Started() time.Time    { return in.started }
 func (in *instance) Done() <-chan struct{} { return in.done }
-func (in *instance) Exit() string          { return in.exit }
+func (in *instance) Exit() string          { return in.exitReason }
 func (in *instance) Unlucky() bool         { return false }
 
 // Check implements host.Instance.
@@ -366,13 +369,13 @@ func (in *instance) Check(ctx context.Context, command []string) error {
 	}
 	defer attached.Close()
 	defer context.AfterFunc(ctx, attached.Close)()
-	var said bytes.Buffer
-	if err := demultiplex(&said, &said, attached.Reader); err != nil {
+	var output bytes.Buffer
+	if err := demultiplex(&output, &output, attached.Reader); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	result, err := in.engine.ExecInspect(ctx, made.ID, client.ExecInspectOptions{})
 	if err == nil && result.ExitCode != 0 {
-		err = fmt.Errorf("%s: exit status %d %s", command[0], result.ExitCode, lastLine(said.String()))
+		err = fmt.Errorf("%s: exit status %d %s", command[0], result.ExitCode, lastLine(output.String()))
 	}
 	return err
 }
@@ -382,12 +385,12 @@ func (in *instance) Stop() {
 	for {
 		_, err := in.engine.ContainerStop(context.Background(), in.id, client.ContainerStopOptions{})
 		if err != nil && !cerrdefs.IsNotFound(err) {
-			in.log.Warn("a container does not stop", "container", in.container, "error", err)
+			in.log.Warn("a container does not stop", "container", in.containerName, "error", err)
 		}
 		select {
 		case <-in.done:
 			return
-		case <-time.After(5 * time.Second): // the engine was away
+		case <-time.After(5 * time.Second): // retry in case the engine was unreachable
 		}
 	}
 }

@@ -14,13 +14,13 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-func TestStackLeavesKeptNames(t *testing.T) {
-	long(t)
+func TestCompose_LeavesKeptArtifactsUntouched(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
-	engine(t)
-	d := installation(t)
-	v1, v2, hotfix, bad := program(t, d, "conform", "v1", "ok"), program(t, d, "conform", "v2", "ok"), program(t, d, "conform", "v9", "ok"), program(t, d, "dial", "/nowhere")
-	target := composed(t, d, "127.0.0.1:1/none") // no registry may be asked for a placeholder
+	requireDocker(t)
+	d := newTestDriver(t)
+	v1, v2, hotfix, bad := buildTestImage(t, d, "conform", "v1", "ok"), buildTestImage(t, d, "conform", "v2", "ok"), buildTestImage(t, d, "conform", "v9", "ok"), buildTestImage(t, d, "dial", "/nowhere")
+	target := newComposeTarget(t, d, "127.0.0.1:1/none") // the placeholder must never be pulled from a real registry
 	target["services"] = map[string]any{"web": "shop", "worker": "neighbour"}
 	delete(target, "service")
 	file := target["compose"].(string)
@@ -28,13 +28,13 @@ func TestStackLeavesKeptNames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	write(t, strings.NewReplacer("image: shop", "image: 127.0.0.1:1/none\n    depends_on: [neighbour]", `{PORT: "8080"}`, `{PORT: "8080", RUN: "${PENSTOCK_RUN}"}`).Replace(string(text)), file)
-	s := stackOf(t, d, target)
-	t.Cleanup(func() { s.down(context.WithoutCancel(t.Context())) })
+	writeFile(t, strings.NewReplacer("image: shop", "image: 127.0.0.1:1/none\n    depends_on: [neighbour]", `{PORT: "8080"}`, `{PORT: "8080", RUN: "${PENSTOCK_RUN}"}`).Replace(string(text)), file)
+	s := openStack(t, d, target)
+	t.Cleanup(func() { s.tearDown(context.WithoutCancel(t.Context())) })
 	var grant int64
 	request := func(web string) deploy.Request {
 		grant++
-		r := stackRequest(grant, web, target)
+		r := newStackRequest(grant, web, target)
 		r.Run, r.Artifacts, r.Keep = fmt.Sprint("r-", grant), map[string]string{"web": web, "worker": v1}, []string{"worker"}
 		return r
 	}
@@ -43,14 +43,14 @@ func TestStackLeavesKeptNames(t *testing.T) {
 		r.Redeploy = events.KindRestart
 		return r
 	}
-	run := func(r deploy.Request) events.Result { return d.Deploy(t.Context(), r, nil, quiet{t}) }
+	run := func(r deploy.Request) events.Result { return d.Deploy(t.Context(), r, nil, testReporter{t}) }
 	settle := func(r deploy.Request) events.Result {
 		r.Fence.Version++
-		return d.Settle(t.Context(), r, quiet{t})
+		return d.Settle(t.Context(), r, testReporter{t})
 	}
 	worker := func() container.InspectResponse {
 		t.Helper()
-		all, err := s.containers(t.Context())
+		all, err := s.allContainers(t.Context())
 		for _, x := range all {
 			if x.Config.Labels[labelService] == "neighbour" && x.State.Running {
 				return x
@@ -62,26 +62,26 @@ func TestStackLeavesKeptNames(t *testing.T) {
 	byHand := func() container.InspectResponse {
 		t.Helper()
 		override := filepath.Join(t.TempDir(), "hotfix.yaml")
-		write(t, fmt.Sprintf("services: {neighbour: {image: %q}}", digestOf(hotfix)), override)
-		person := &change{stack: s}
-		if err := person.findProgram(t.Context()); err != nil {
+		writeFile(t, fmt.Sprintf("services: {neighbour: {image: %q}}", digestOf(hotfix)), override)
+		person := &stackDeployment{composeStack: s}
+		if err := person.findComposeCommand(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if err := person.compose(t.Context(), deploy.Request{}, nil, "-f", override, "up", "-d", "neighbour"); err != nil {
+		if err := person.runCompose(t.Context(), deploy.Request{}, nil, "-f", override, "up", "-d", "neighbour"); err != nil {
 			t.Fatal(err)
 		}
 		return worker()
 	}
 
-	must(t, run(request(v1)))
-	if live, err := s.deployed(t.Context()); err != nil || len(live) != 1 {
+	requireSuccess(t, run(request(v1)))
+	if live, err := s.liveServices(t.Context()); err != nil || len(live) != 1 {
 		t.Fatalf("a deployment of web started the missing worker: %+v, %v", live, err)
 	}
 	both := request(v1)
 	both.Keep = nil
-	must(t, run(both))
+	requireSuccess(t, run(both))
 	first := worker()
-	if must(t, run(request(v1))); worker().ID != first.ID || first.Config.Labels[labelArtifact] != v1 {
+	if requireSuccess(t, run(request(v1))); worker().ID != first.ID || first.Config.Labels[labelArtifact] != v1 {
 		t.Fatal("the worker was recreated, or does not have the recorded artifact")
 	}
 
@@ -100,20 +100,20 @@ func TestStackLeavesKeptNames(t *testing.T) {
 	}
 
 	r := restart(v1)
-	must(t, run(r))
-	must(t, settle(r))
+	requireSuccess(t, run(r))
+	requireSuccess(t, settle(r))
 	if worker().ID != fixed.ID {
 		t.Fatal("a restart with the settings of web recreated the worker")
 	}
-	if info, ok := d.look(t.Context(), d.places()[0]); !ok || info.Named("worker") == v1 {
+	if info, ok := d.queryStatus(t.Context(), d.trackedEnvironments()[0]); !ok || info.Named("worker") == v1 {
 		t.Errorf("drift is not reported: %+v", info)
 	}
 
-	added := request(v1) // the undo of a deployment that only added web
+	added := request(v1) // roll back a deployment that only added web
 	added.Undo = v1
 	delete(added.Artifacts, "web")
-	must(t, run(added))
-	if live, err := s.deployed(t.Context()); err != nil || len(live) != 0 || worker().ID != fixed.ID {
+	requireSuccess(t, run(added))
+	if live, err := s.liveServices(t.Context()); err != nil || len(live) != 0 || worker().ID != fixed.ID {
 		t.Errorf("%+v, %v", live, err)
 	}
 }

@@ -20,7 +20,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/conformance"
 )
 
-// TestMain makes the test binary stand for the other programs, by its first argument.
+// TestMain runs the test binary as one of the helper programs if its first argument
+// names one.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 {
 		switch os.Args[1] {
@@ -29,34 +30,34 @@ func TestMain(m *testing.M) {
 		case "conform":
 			conformance.Main(os.Args[2:])
 		case "dial":
-			dial(os.Args[2])
+			dialStdio(os.Args[2])
 		case "careless":
-			careless()
+			leakyAppMain()
 		case "healthy":
 			os.Exit(0)
 		case "worker":
-			worker(os.Args[2], os.Args[3])
+			workerMain(os.Args[2], os.Args[3])
 		}
 	}
 	code := conformance.Tests(m)
-	if err := forgetProgram(); err != nil {
+	if err := unpinSupervisorImage(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = 1
 	}
 	os.Exit(code)
 }
 
-// keepProgram has a container of the image of this program, which is not started, so
-// that the end of one test does not remove the image that the next one needs.
-// forgetProgram removes both.
-var keepProgram = sync.OnceValue(func() error {
+// pinSupervisorImage creates a stopped container from the supervisor image, so that
+// one test's cleanup does not remove the image that the next test needs.
+// unpinSupervisorImage removes both.
+var pinSupervisorImage = sync.OnceValue(func() error {
 	ctx := context.Background()
-	c, _, err := connect(ctx, "")
+	c, _, err := connectEngine(ctx, "")
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	image, err := ownImage(ctx, c)
+	image, err := ensureSupervisorImage(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -64,23 +65,23 @@ var keepProgram = sync.OnceValue(func() error {
 	if err != nil {
 		return err
 	}
-	forgetProgram = func() error {
-		c, _, err := connect(ctx, "")
+	unpinSupervisorImage = func() error {
+		c, _, err := connectEngine(ctx, "")
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		return errors.Join(removeContainer(ctx, c, made.ID), removeOthers(ctx, c, ""))
+		return errors.Join(removeContainer(ctx, c, made.ID), pruneSupervisorImages(ctx, c, ""))
 	}
 	return nil
 })
 
-var forgetProgram = func() error { return nil }
+var unpinSupervisorImage = func() error { return nil }
 
-// engine connects to the Docker engine of this host, or skips the test.
-func engine(t *testing.T) *client.Client {
+// requireDocker connects to the local Docker engine, or skips the test.
+func requireDocker(t *testing.T) *client.Client {
 	t.Helper()
-	c, _, err := connect(t.Context(), "")
+	c, _, err := connectEngine(t.Context(), "")
 	if err == nil && runtime.GOOS != "linux" {
 		err = errors.New("images are made of this Linux program")
 	}
@@ -90,16 +91,16 @@ func engine(t *testing.T) *client.Client {
 		}
 		t.Skip("no Docker engine: ", err)
 	}
-	if err := keepProgram(); err != nil {
+	if err := pinSupervisorImage(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
 	return c
 }
 
-// installation is a Driver of an installation of its own, all of whose
-// containers, networks, volumes and images go with the test.
-func installation(t *testing.T) *Driver {
+// newTestDriver returns a Driver for a new installation, whose containers, networks,
+// volumes and images are removed when the test ends.
+func newTestDriver(t *testing.T) *Driver {
 	t.Helper()
 	name := "test-" + strings.ToLower(rand.Text()[:8])
 	d := New(Options{Dir: t.TempDir()})
@@ -114,11 +115,11 @@ func installation(t *testing.T) *Driver {
 	return d
 }
 
-// listed are the containers of an environment in a role.
-func listed(t *testing.T, c *client.Client, s scope, role string) []container.Summary {
+// listContainers returns an environment's running containers with a role.
+func listContainers(t *testing.T, c *client.Client, s envScope, role string) []container.Summary {
 	t.Helper()
 	filters := client.Filters{}
-	for name, value := range s.labels(role) {
+	for name, value := range s.roleLabels(role) {
 		filters = filters.Add("label", name+"="+value)
 	}
 	list, err := c.ContainerList(t.Context(), client.ContainerListOptions{Filters: filters})
@@ -128,8 +129,8 @@ func listed(t *testing.T, c *client.Client, s scope, role string) []container.Su
 	return list.Items
 }
 
-// program is this program as an artifact that starts with args.
-func program(t *testing.T, d *Driver, args ...string) string {
+// buildTestImage returns an artifact that runs the test binary with args.
+func buildTestImage(t *testing.T, d *Driver, args ...string) string {
 	t.Helper()
 	artifact, err := d.Program(t.Context(), args...)
 	if err != nil {

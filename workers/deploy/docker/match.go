@@ -8,25 +8,25 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// Match implements deploy.Reader: it adds up what is printed on all hosts.
+// Match implements deploy.Reader. It sums the log matches of all hosts.
 func (d *Driver) Match(ctx context.Context, r deploy.Request, pattern string, window time.Duration) (all deploy.Matches, err error) {
-	c, err := read(r)
+	c, err := parseConfig(r)
 	if err != nil {
 		return all, err
 	}
-	f := d.fleet(r.Environment, c, true)
+	f := d.newHostGroup(r.Environment, c, true)
 	defer f.close()
 	for _, m := range f {
-		found, err := m.on.Match(ctx, c.request(r), pattern, window)
+		found, err := m.deployer.Match(ctx, c.supervisorRequest(r), pattern, window)
 		if err != nil {
 			return all, err
 		}
-		all.New, all.Old = plus(all.New, found.New), plus(all.Old, found.Old)
+		all.New, all.Old = addOptional(all.New, found.New), addOptional(all.Old, found.Old)
 	}
 	return all, nil
 }
 
-func plus(a, b *float64) *float64 {
+func addOptional(a, b *float64) *float64 {
 	if a == nil || b == nil {
 		return cmp.Or(a, b)
 	}

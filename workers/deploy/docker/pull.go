@@ -21,22 +21,22 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// digestOf is the part of an artifact that says what is in it.
+// digestOf returns the digest part of an artifact reference.
 func digestOf(artifact string) string { return artifact[strings.LastIndex(artifact, "@")+1:] }
 
-// kept is the name under which an image stays on the host for an environment,
-// whatever else is removed there.
-func (s scope) kept(artifact string) string {
-	return s.keptImages() + ":" + strings.TrimPrefix(digestOf(artifact), "sha256:")
+// retentionTag returns the tag that keeps an artifact's image on the host for the
+// environment, even if its other tags are removed.
+func (s envScope) retentionTag(artifact string) string {
+	return s.retentionRepository() + ":" + strings.TrimPrefix(digestOf(artifact), "sha256:")
 }
 
-func (s scope) keptImages() string { return "penstock-release-" + s.id() }
+func (s envScope) retentionRepository() string { return "penstock-release-" + s.shortHash() }
 
-// find gives the image of an artifact and a name that the engine knows it by.
-// An image that was never in a registry is known by its own digest only.
-func (s scope) find(ctx context.Context, c *client.Client, artifact string) (string, *image.InspectResponse, error) {
+// findImage returns an artifact's image and a reference that the engine resolves to
+// it. An image that was never in a registry resolves only by its own digest.
+func (s envScope) findImage(ctx context.Context, c *client.Client, artifact string) (string, *image.InspectResponse, error) {
 	var missing error
-	for _, ref := range slices.Compact([]string{artifact, digestOf(artifact), s.kept(artifact)}) {
+	for _, ref := range slices.Compact([]string{artifact, digestOf(artifact), s.retentionTag(artifact)}) {
 		found, err := c.ImageInspect(ctx, ref)
 		if err == nil {
 			return ref, &found.InspectResponse, nil
@@ -49,29 +49,30 @@ func (s scope) find(ctx context.Context, c *client.Client, artifact string) (str
 	return "", nil, missing
 }
 
-// pull lets the engine fetch an image, with what `docker login` left on this host.
-func pull(ctx context.Context, c *client.Client, image string) error {
+// pullImage has the engine pull an image, using the worker's `docker login`
+// credentials.
+func pullImage(ctx context.Context, c *client.Client, image string) error {
 	ref, err := name.ParseReference(image)
 	if err != nil {
 		return err
 	}
-	auth, err := credentials(ctx, ref)
+	auth, err := registryAuth(ctx, ref)
 	if err != nil {
 		return err
 	}
-	answer, err := c.ImagePull(ctx, image, client.ImagePullOptions{RegistryAuth: auth})
+	response, err := c.ImagePull(ctx, image, client.ImagePullOptions{RegistryAuth: auth})
 	if err == nil {
-		err = answer.Wait(ctx)
+		err = response.Wait(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("image %s cannot be pulled: %w%s", image, err, pullAdvice(ref.Context().RegistryStr(), err))
+		return fmt.Errorf("image %s cannot be pulled: %w%s", image, err, pullHint(ref.Context().RegistryStr(), err))
 	}
 	return nil
 }
 
-// credentials are those of the worker for the image's registry, as the engine
-// takes them; "" for none.
-func credentials(ctx context.Context, ref name.Reference) (string, error) {
+// registryAuth returns the worker's credentials for the image's registry, encoded
+// for the Docker API, or "" if there are none.
+func registryAuth(ctx context.Context, ref name.Reference) (string, error) {
 	login, err := authn.Resolve(ctx, authn.DefaultKeychain, ref.Context())
 	if err != nil {
 		return "", fmt.Errorf("the credentials of registry %s: %w; docker login %[1]s makes new ones", ref.Context().RegistryStr(), err)
@@ -88,16 +89,16 @@ func credentials(ctx context.Context, ref name.Reference) (string, error) {
 	return base64.URLEncoding.EncodeToString(text), err
 }
 
-const imageGoneAdvice = "the registry no longer has it; build it again, or roll back to another version with --to"
+const imageGoneHint = "the registry no longer has it; build it again, or roll back to another version with --to"
 
-// pullAdvice is what a person can do about an image that does not come. The
-// engine tells its reasons in words only.
-func pullAdvice(host string, err error) string {
-	said := strings.ToLower(err.Error())
-	for _, known := range []struct{ words, advice string }{
+// pullHint suggests a fix for a failed pull. It matches on the error text because
+// the engine returns no error codes.
+func pullHint(host string, err error) string {
+	message := strings.ToLower(err.Error())
+	for _, known := range []struct{ substring, hint string }{
 		{"no matching manifest", "the image is not built for the platform of the Docker host; build it for that one too"},
-		{"manifest unknown", imageGoneAdvice},
-		{"not found", imageGoneAdvice},
+		{"manifest unknown", imageGoneHint},
+		{"not found", imageGoneHint},
 		{"unknown authority", "the Docker host does not trust the registry's certificate; put its CA into /etc/docker/certs.d/" + host + "/ca.crt there"},
 		{"http response to https", "the registry speaks plain HTTP, which the Docker host allows only to those in insecure-registries of its daemon.json"},
 		{"unauthorized", "run docker login " + host + " as the worker's user"},
@@ -108,77 +109,77 @@ func pullAdvice(host string, err error) string {
 		{"connection refused", "the Docker host does not reach the registry"},
 		{"timeout", "the Docker host does not reach the registry"},
 	} {
-		if strings.Contains(said, known.words) {
-			return "; " + known.advice
+		if strings.Contains(message, known.substring) {
+			return "; " + known.hint
 		}
 	}
 	return ""
 }
 
-// keepImages is how many images stay beside the live and the previous one, so
-// that going back needs no registry.
-const keepImages = 3
+// retainedImages is how many images are kept in addition to the live and the
+// previous one, so that a rollback needs no registry.
+const retainedImages = 3
 
-// forget removes images that the environment had, but for those in use and the
-// newest, as many as keep says.
-func (s scope) forget(ctx context.Context, c *client.Client, inUse []string, keep int) error {
-	list, err := c.ImageList(ctx, client.ImageListOptions{Filters: client.Filters{}.Add("reference", s.keptImages())})
+// pruneImages removes the environment's images, except those in use and the keep
+// newest others.
+func (s envScope) pruneImages(ctx context.Context, c *client.Client, inUse []string, keep int) error {
+	list, err := c.ImageList(ctx, client.ImageListOptions{Filters: client.Filters{}.Add("reference", s.retentionRepository())})
 	if err != nil {
 		return err
 	}
-	type old struct {
+	type taggedImage struct {
 		tag string
 		*image.InspectResponse
 	}
-	var others []old
+	var others []taggedImage
 	for _, item := range list.Items {
 		for _, tag := range item.RepoTags {
-			if !strings.HasPrefix(tag, s.keptImages()+":") || slices.ContainsFunc(inUse, func(a string) bool { return a != "" && tag == s.kept(a) }) {
+			if !strings.HasPrefix(tag, s.retentionRepository()+":") || slices.ContainsFunc(inUse, func(a string) bool { return a != "" && tag == s.retentionTag(a) }) {
 				continue
 			}
 			if found, err := c.ImageInspect(ctx, tag); err == nil {
-				others = append(others, old{tag, &found.InspectResponse})
+				others = append(others, taggedImage{tag, &found.InspectResponse})
 			}
 		}
 	}
-	slices.SortFunc(others, func(a, b old) int { return b.Metadata.LastTagTime.Compare(a.Metadata.LastTagTime) })
+	slices.SortFunc(others, func(a, b taggedImage) int { return b.Metadata.LastTagTime.Compare(a.Metadata.LastTagTime) })
 	var errs []error
 	for _, o := range others[min(keep, len(others)):] {
 		_, err := c.ImageRemove(ctx, o.tag, client.ImageRemoveOptions{PruneChildren: true})
 		errs = append(errs, err)
-		if err == nil && len(o.RepoTags) == 1 { // nobody else has named it
+		if err == nil && len(o.RepoTags) == 1 { // the image has no other tag
 			for _, digest := range o.RepoDigests {
-				c.ImageRemove(ctx, digest, client.ImageRemoveOptions{PruneChildren: true}) // refused while a container uses it
+				c.ImageRemove(ctx, digest, client.ImageRemoveOptions{PruneChildren: true}) // fails if a container uses the image
 			}
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// Bring implements host.Site: the engine pulls an image that it does not have. A
-// file that a build made becomes an image of its own.
-func (s *site) Bring(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) error {
-	ref, _, err := s.find(ctx, s.engine, r.Artifact)
+// Bring implements host.Site. It pulls the artifact's image if the engine does not
+// have it, or wraps a file artifact in a new image.
+func (s *dockerHost) Bring(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) error {
+	ref, _, err := s.findImage(ctx, s.engine, r.Artifact)
 	switch {
 	case err == nil:
 	case !cerrdefs.IsNotFound(err):
 		return err
 	case strings.Contains(r.Artifact, "@"):
 		to.Progress("pulling " + r.Artifact)
-		ref, err = r.Artifact, pull(ctx, s.engine, r.Artifact)
+		ref, err = r.Artifact, pullImage(ctx, s.engine, r.Artifact)
 	default:
 		to.Progress("bringing artifact " + r.Artifact)
-		ref, err = s.kept(r.Artifact), s.pack(ctx, r.Artifact, from)
+		ref, err = s.retentionTag(r.Artifact), s.buildImageFromArtifact(ctx, r.Artifact, from)
 	}
 	if err != nil {
 		return err
 	}
-	_, err = s.engine.ImageTag(ctx, client.ImageTagOptions{Source: ref, Target: s.kept(r.Artifact)}) // again: it is the newest
+	_, err = s.engine.ImageTag(ctx, client.ImageTagOptions{Source: ref, Target: s.retentionTag(r.Artifact)}) // always retag, to mark the image as the newest
 	return err
 }
 
-// pack makes an image of an artifact that is a program.
-func (s *site) pack(ctx context.Context, digest string, from workers.Artifacts) error {
+// buildImageFromArtifact builds an image from an artifact that is an executable.
+func (s *dockerHost) buildImageFromArtifact(ctx context.Context, digest string, from workers.Artifacts) error {
 	f, err := os.CreateTemp("", "penstock-*")
 	if err != nil {
 		return err
@@ -187,8 +188,8 @@ func (s *site) pack(ctx context.Context, digest string, from workers.Artifacts) 
 	if err := errors.Join(from.Get(ctx, digest, f), f.Close()); err != nil {
 		return fmt.Errorf("artifact %s: %w", digest, err)
 	}
-	if alone, err := isStatic(f.Name()); err != nil || !alone {
+	if static, err := isStatic(f.Name()); err != nil || !static {
 		return fmt.Errorf("artifact %s is no program for Linux that needs no libraries, which could run in a container by itself; build an image, or build it with CGO_ENABLED=0", digest)
 	}
-	return load(ctx, s.engine, s.kept(digest), map[string]string{programPath: f.Name()}, []string{programPath}, s.labels(roleInstance))
+	return loadScratchImage(ctx, s.engine, s.retentionTag(digest), map[string]string{programPath: f.Name()}, []string{programPath}, s.roleLabels(roleInstance))
 }

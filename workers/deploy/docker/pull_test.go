@@ -21,11 +21,11 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// A private registry of this test.
-func TestAnImageIsPulledWithTheWorkersLogin(t *testing.T) {
-	c := engine(t)
-	d := installation(t)
-	s := scope{d.engine.Info().Installation, "shop"}
+// The test runs its own private registry.
+func TestPull_UsesWorkerCredentials(t *testing.T) {
+	c := requireDocker(t)
+	d := newTestDriver(t)
+	s := envScope{d.engine.Info().Installation, "shop"}
 	images := registry.New()
 	private := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if user, password, _ := r.BasicAuth(); user != "marta" || password != "swordfish" {
@@ -52,21 +52,21 @@ func TestAnImageIsPulledWithTheWorkersLogin(t *testing.T) {
 	if err := remote.Write(ref, image, remote.WithAuth(&authn.Basic{Username: "marta", Password: "swordfish"})); err != nil {
 		t.Fatal(err)
 	}
-	config := noDocker(t)
-	r := d.Deploy(t.Context(), request(1, ref.String(), nil), nil, quiet{t})
+	config := clearDockerEnv(t)
+	r := d.Deploy(t.Context(), newRequest(1, ref.String(), nil), nil, testReporter{t})
 	if r.Outcome != events.Failed || r.Error.Code != "artifact_unavailable" || !strings.Contains(r.Error.Message, "run docker login "+host) {
 		t.Errorf("without a login: %+v %+v", r, r.Error)
 	}
-	write(t, fmt.Sprintf(`{"auths":{%q:{"auth":%q}}}`, host, base64.StdEncoding.EncodeToString([]byte("marta:swordfish"))), config, "config.json")
+	writeFile(t, fmt.Sprintf(`{"auths":{%q:{"auth":%q}}}`, host, base64.StdEncoding.EncodeToString([]byte("marta:swordfish"))), config, "config.json")
 	gone := host + "/shop@sha256:" + strings.Repeat("0", 64)
-	if r := d.Deploy(t.Context(), request(2, gone, nil), nil, quiet{t}); r.Error == nil || !strings.Contains(r.Error.Message, "build it again") {
+	if r := d.Deploy(t.Context(), newRequest(2, gone, nil), nil, testReporter{t}); r.Error == nil || !strings.Contains(r.Error.Message, "build it again") {
 		t.Errorf("an image that is not there: %+v %+v", r, r.Error)
 	}
-	r = d.Deploy(t.Context(), request(3, ref.String(), nil), nil, quiet{t}) // it has no program in it
+	r = d.Deploy(t.Context(), newRequest(3, ref.String(), nil), nil, testReporter{t}) // the image has no executable
 	if r.Error == nil || r.Error.Code != "start_failed" {
 		t.Errorf("with a login: %+v %+v", r, r.Error)
 	}
-	if _, _, err := s.find(t.Context(), c, ref.String()); err != nil {
+	if _, _, err := s.findImage(t.Context(), c, ref.String()); err != nil {
 		t.Error(err)
 	}
 	if text := fmt.Sprintf("%+v", r.Error); strings.Contains(text, "swordfish") {
@@ -74,32 +74,32 @@ func TestAnImageIsPulledWithTheWorkersLogin(t *testing.T) {
 	}
 }
 
-func TestOldImagesGo(t *testing.T) {
+func TestPruneImages(t *testing.T) {
 	t.Parallel()
-	c := engine(t)
-	s := scope{installation(t).engine.Info().Installation, "shop"}
+	c := requireDocker(t)
+	s := envScope{newTestDriver(t).engine.Info().Installation, "shop"}
 	var artifacts, want []string
-	for i := range keepImages + 3 {
+	for i := range retainedImages + 3 {
 		file := filepath.Join(t.TempDir(), "version")
-		write(t, fmt.Sprint("version ", i), file)
+		writeFile(t, fmt.Sprint("version ", i), file)
 		artifact := fmt.Sprintf("registry.acme.example/shop@sha256:%064d", i)
-		if err := load(t.Context(), c, s.kept(artifact), map[string]string{"/version": file}, nil, s.labels(roleInstance)); err != nil {
+		if err := loadScratchImage(t.Context(), c, s.retentionTag(artifact), map[string]string{"/version": file}, nil, s.roleLabels(roleInstance)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.ImageTag(t.Context(), client.ImageTagOptions{Source: s.kept(artifact), Target: s.kept(artifact)}); err != nil {
+		if _, err := c.ImageTag(t.Context(), client.ImageTagOptions{Source: s.retentionTag(artifact), Target: s.retentionTag(artifact)}); err != nil {
 			t.Fatal(err)
 		}
 		artifacts = append(artifacts, artifact)
 	}
-	if err := s.forget(t.Context(), c, []string{"", artifacts[0]}, keepImages); err != nil {
+	if err := s.pruneImages(t.Context(), c, []string{"", artifacts[0]}, retainedImages); err != nil {
 		t.Fatal(err)
 	}
 	for i, artifact := range artifacts {
 		if i == 0 || i >= 3 {
-			want = append(want, s.kept(artifact))
+			want = append(want, s.retentionTag(artifact))
 		}
 	}
-	list, err := c.ImageList(t.Context(), client.ImageListOptions{Filters: client.Filters{}.Add("reference", s.keptImages())})
+	list, err := c.ImageList(t.Context(), client.ImageListOptions{Filters: client.Filters{}.Add("reference", s.retentionRepository())})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,16 +113,16 @@ func TestOldImagesGo(t *testing.T) {
 	}
 }
 
-func TestPullErrorsSayWhatToDo(t *testing.T) {
-	for said, want := range map[string]string{
+func TestPullHint(t *testing.T) {
+	for message, want := range map[string]string{
 		"x509: certificate signed by unknown authority":           "/etc/docker/certs.d/registry.acme.example/ca.crt",
 		"no matching manifest for linux/arm64/v8 in the manifest": "platform",
 		"pull access denied for shop":                             "docker login registry.acme.example",
 		"server gave HTTP response to HTTPS client":               "insecure-registries",
 		"write /var/lib/docker/x: no space left on device":        "docker system df",
 	} {
-		if got := pullAdvice("registry.acme.example", errors.New(said)); !strings.Contains(got, want) {
-			t.Errorf("%s: %q", said, got)
+		if got := pullHint("registry.acme.example", errors.New(message)); !strings.Contains(got, want) {
+			t.Errorf("%s: %q", message, got)
 		}
 	}
 }

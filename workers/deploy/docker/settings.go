@@ -15,35 +15,35 @@ import (
 
 // config is the "docker" part of an environment's target.
 type config struct {
-	Host       string            `json:"host,omitempty"`       // address of the engine, or the name of a docker context
-	Hosts      []string          `json:"hosts,omitempty"`      // several of them
-	Port       int               `json:"port,omitempty"`       // of the host, on which the environment answers; 0 takes a free one and keeps it
-	Bind       string            `json:"bind,omitempty"`       // address of the host for port; "" for all
+	Host       string            `json:"host,omitempty"`       // the engine's address, or the name of a Docker context
+	Hosts      []string          `json:"hosts,omitempty"`      // several engines, as an alternative to Host
+	Port       int               `json:"port,omitempty"`       // the environment's port on the host; 0 picks a free one and keeps it
+	Bind       string            `json:"bind,omitempty"`       // the host address to bind Port to; "" for all
 	Socket     string            `json:"socket,omitempty"`     // path of the engine's socket on its host
-	Supervisor string            `json:"supervisor,omitempty"` // image of Penstock for an engine of another platform
-	Compose    string            `json:"compose,omitempty"`    // file of docker compose, on the worker's host, of which Service is deployed
+	Supervisor string            `json:"supervisor,omitempty"` // a Penstock image for an engine on another platform
+	Compose    string            `json:"compose,omitempty"`    // the Compose file on the worker's host that defines Service
 	Service    string            `json:"service,omitempty"`
 	Services   map[string]string `json:"services,omitempty"` // the service of each named artifact
-	options
+	containerOptions
 	deploy.Settings
 }
 
-// options say how the containers of a release are made.
-type options struct {
-	ContainerPort int               `json:"containerPort,omitempty"` // on which the application listens
-	Command       []string          `json:"command,omitempty"`       // instead of the image's entrypoint
-	Networks      []string          `json:"networks,omitempty"`      // that the containers join, beside the environment's own
-	Volumes       []string          `json:"volumes,omitempty"`       // as docker run --volume has them
+// containerOptions configures the containers of a release.
+type containerOptions struct {
+	ContainerPort int               `json:"containerPort,omitempty"` // the port that the application listens on
+	Command       []string          `json:"command,omitempty"`       // overrides the image's entrypoint
+	Networks      []string          `json:"networks,omitempty"`      // joined in addition to the environment's own network
+	Volumes       []string          `json:"volumes,omitempty"`       // in the format of docker run --volume
 	Labels        map[string]string `json:"labels,omitempty"`
 	User          string            `json:"user,omitempty"`
-	ReadOnly      bool              `json:"readOnly,omitempty"` // its files cannot be changed, but /tmp
-	Memory        string            `json:"memory,omitempty"`   // like 512m
+	ReadOnly      bool              `json:"readOnly,omitempty"` // makes the file system read-only, except /tmp
+	Memory        string            `json:"memory,omitempty"`   // for example, 512m
 	CPUs          float64           `json:"cpus,omitempty"`
 	StopTimeout   deploy.Span       `json:"stopTimeout,omitzero"` // between SIGTERM and SIGKILL
 }
 
-// read reads what r says of its target, and reports everything that is wrong.
-func read(r deploy.Request) (config, error) {
+// parseConfig decodes and validates the target of r, and reports all errors.
+func parseConfig(r deploy.Request) (config, error) {
 	var c config
 	if err := deploy.Decode(r.Target, &c); err != nil {
 		return c, driver.Invalid(r, "docker", err)
@@ -59,19 +59,19 @@ func read(r deploy.Request) (config, error) {
 		errs = append(errs, errors.New("cpus and stopTimeout must not be negative"))
 	}
 	if c.Compose != "" || c.Service != "" || len(c.Services) > 0 {
-		errs = append(errs, c.stackError(r.With))
+		errs = append(errs, c.validateCompose(r.With))
 	}
-	_, _, err := c.container()
-	_, bind := bindAddress(c.Bind)
+	_, _, err := c.toDockerConfig()
+	_, bind := parseBindAddress(c.Bind)
 	if err := errors.Join(append(errs, err, bind)...); err != nil {
 		return c, driver.Invalid(r, "docker", err)
 	}
 	return c, nil
 }
 
-// stackError says what is wrong with the settings of a stack, whose file has most
-// of what others are for.
-func (c config) stackError(with deploy.Settings) error {
+// validateCompose validates the settings of a Compose stack. Most other settings are
+// not allowed, because the Compose file covers them.
+func (c config) validateCompose(with deploy.Settings) error {
 	if !filepath.IsAbs(c.Compose) || c.Service == "" && len(c.Services) == 0 {
 		return errors.New("compose is the absolute path of a file on the worker's host, and service the one in it that is deployed; give both")
 	}
@@ -81,33 +81,34 @@ func (c config) stackError(with deploy.Settings) error {
 	}
 	c.Settings, c.Services = c.Settings.Over(with), nil
 	c.Host, c.Compose, c.Service, c.HealthTimeout, c.Bake = "", "", "", 0, 0
-	if others := slices.Sorted(maps.Keys(mapping(c))); len(others) > 0 {
+	if others := slices.Sorted(maps.Keys(toJSONMap(c))); len(others) > 0 {
 		return fmt.Errorf("%s: not possible with compose; the file of the stack says how containers run", strings.Join(others, ", "))
 	}
 	return nil
 }
 
-// hosts are the engines, as the target names them.
-func (c config) hosts() []string {
+// hostNames returns the engines as written in the target.
+func (c config) hostNames() []string {
 	if len(c.Hosts) > 0 {
 		return c.Hosts
 	}
 	return []string{c.Host}
 }
 
-// request is r for the supervisor, whose router has a port of its own.
-func (c config) request(r deploy.Request) deploy.Request {
-	if c.Compose != "" { // there is none
+// supervisorRequest adapts r for the supervisor, whose router listens on a fixed
+// port.
+func (c config) supervisorRequest(r deploy.Request) deploy.Request {
+	if c.Compose != "" { // a stack has no supervisor
 		return r
 	}
-	r.Options, r.Target = mapping(c.options), mapping(c.Settings)
+	r.Options, r.Target = toJSONMap(c.containerOptions), toJSONMap(c.Settings)
 	r.Target["port"] = routerPort
 	return r
 }
 
-func mapping(v any) map[string]any {
+func toJSONMap(v any) map[string]any {
 	m := map[string]any{}
-	text, _ := json.Marshal(v) // texts, numbers and lists of them always encode
+	text, _ := json.Marshal(v) // strings, numbers and lists of them always encode
 	_ = json.Unmarshal(text, &m)
 	return m
 }

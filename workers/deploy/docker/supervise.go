@@ -16,11 +16,11 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/local"
 )
 
-// Main is the hidden subcommand that runs in the supervisor's container,
-// "supervise docker": args are what follows. It returns the exit code.
+// Main runs the hidden "supervise docker" subcommand in the supervisor's container,
+// with the arguments that follow it. It returns the exit code.
 func Main(args []string) int {
 	flags := flag.NewFlagSet("supervise docker", flag.ContinueOnError)
-	var s scope
+	var s envScope
 	flags.StringVar(&s.installation, "installation", "", "whose environment it is")
 	flags.StringVar(&s.environment, "environment", "", "its name")
 	talk := flags.Bool("talk", false, "connect stdin and stdout to the supervisor")
@@ -29,9 +29,9 @@ func Main(args []string) int {
 	}
 	err := error(nil)
 	if *talk {
-		err = connected(&input{Reader: os.Stdin, out: os.Stdout}, os.Stdout)
+		err = proxyToSupervisor(&handshakeReader{Reader: os.Stdin, out: os.Stdout}, os.Stdout)
 	} else {
-		err = supervise(context.Background(), s)
+		err = runSupervisor(context.Background(), s)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -40,66 +40,68 @@ func Main(args []string) int {
 	return 0
 }
 
-// supervise serves the environment until it has nothing to do. Then its
-// container goes; the volume stays, which knows what was deployed.
-func supervise(ctx context.Context, s scope) error {
+// runSupervisor serves the environment until it is idle, then removes its own
+// container. The volume with the deployment state is kept.
+func runSupervisor(ctx context.Context, s envScope) error {
 	engine, err := client.New(client.WithHost("unix://" + socketPath))
 	if err != nil {
 		return err
 	}
 	err = local.SuperviseOn(ctx, dataDir, "", func(dir string, log *slog.Logger) (host.Instances, error) {
-		limits, err := logLimits(ctx, engine)
-		return &containers{scope: s, engine: engine, dir: dir, log: log, limits: limits}, err
+		limits, err := rotatingLogConfig(ctx, engine)
+		return &containerRuntime{envScope: s, engine: engine, dir: dir, log: log, logConfig: limits}, err
 	})
 	if err != nil {
 		return err
 	}
-	return leave(ctx, s, engine)
+	return removeSelf(ctx, s, engine)
 }
 
-// leave removes the supervisor's network, and the container that this runs in.
-func leave(ctx context.Context, s scope, engine *client.Client) error {
-	id, err := os.Hostname() // the engine gives a container its id
+// removeSelf removes the supervisor's network and the container that this process
+// runs in.
+func removeSelf(ctx context.Context, s envScope, engine *client.Client) error {
+	id, err := os.Hostname() // Docker sets the hostname to the container ID
 	if err != nil {
 		return err
 	}
-	if _, err := engine.NetworkDisconnect(ctx, s.name(), client.NetworkDisconnectOptions{Container: id, Force: true}); err != nil {
+	if _, err := engine.NetworkDisconnect(ctx, s.resourceName(), client.NetworkDisconnectOptions{Container: id, Force: true}); err != nil {
 		return err
 	}
-	if _, err := engine.NetworkRemove(ctx, s.name(), client.NetworkRemoveOptions{}); err != nil {
-		fmt.Fprintln(os.Stderr, err) // somebody else uses it
+	if _, err := engine.NetworkRemove(ctx, s.resourceName(), client.NetworkRemoveOptions{}); err != nil {
+		fmt.Fprintln(os.Stderr, err) // another container uses the network
 	}
 	_, err = engine.ContainerRemove(ctx, id, client.ContainerRemoveOptions{Force: true})
 	return err
 }
 
-// startTime is how long a supervisor may take until its socket is there.
-const startTime = 20 * time.Second
+// supervisorStartTimeout is how long a supervisor may take to create its socket.
+const supervisorStartTimeout = 20 * time.Second
 
-// connected connects in and out to the supervisor, as soon as it listens.
-func connected(in *input, out io.Writer) error {
-	for until := time.Now().Add(startTime); ; time.Sleep(20 * time.Millisecond) {
+// proxyToSupervisor connects in and out to the supervisor once it is listening.
+func proxyToSupervisor(in *handshakeReader, out io.Writer) error {
+	for until := time.Now().Add(supervisorStartTimeout); ; time.Sleep(20 * time.Millisecond) {
 		err := local.Talk(dataDir, in, out)
-		if err == nil || in.begun.Load() || time.Now().After(until) {
+		if err == nil || in.started.Load() || time.Now().After(until) {
 			return err
 		}
 	}
 }
 
-// greeting is what a worker gets first when it is connected. Whatever else comes
-// is an error of the engine, which could not start the command.
-const greeting = '\x06'
+// handshakeByte is the first byte that a worker receives on a connection. Any other
+// byte starts an error from the engine, which could not run the command.
+const handshakeByte = '\x06'
 
-// input greets when somebody begins to read it: then the supervisor listens.
-type input struct {
+// handshakeReader writes handshakeByte on the first Read, which happens only once
+// the supervisor is listening.
+type handshakeReader struct {
 	io.Reader
-	out   io.Writer
-	begun atomic.Bool
+	out     io.Writer
+	started atomic.Bool
 }
 
-func (i *input) Read(p []byte) (int, error) {
-	if !i.begun.Swap(true) {
-		if _, err := i.out.Write([]byte{greeting}); err != nil {
+func (i *handshakeReader) Read(p []byte) (int, error) {
+	if !i.started.Swap(true) {
+		if _, err := i.out.Write([]byte{handshakeByte}); err != nil {
 			return 0, err
 		}
 	}

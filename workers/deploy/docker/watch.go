@@ -15,40 +15,41 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
 )
 
-// place is an environment that this worker has deployed to, and where it is. It
-// is a file in Options.Dir, so that a worker that starts again knows it.
-type place struct {
+// trackedEnvironment records the hosts of an environment that this worker has
+// deployed to. It is stored in Options.Dir so that it survives a worker restart.
+type trackedEnvironment struct {
 	Installation string            `json:"installation"`
 	Environment  string            `json:"environment"`
 	Hosts        []string          `json:"hosts"`
-	Secrets      map[string]string `json:"secrets,omitempty"` // references, for a supervisor that begins again
-	Compose      string            `json:"compose,omitempty"` // of a stack
+	Secrets      map[string]string `json:"secrets,omitempty"` // secret references, for a supervisor that restarts
+	Compose      string            `json:"compose,omitempty"` // the Compose file, for a stack
 }
 
-func (d *Driver) path(environment string) string {
+func (d *Driver) trackingFile(environment string) string {
 	return filepath.Join(d.opt.Dir, events.Token(environment)+".json")
 }
 
-// remember notes where an environment is, or that nothing is left of it.
-func (d *Driver) remember(r deploy.Request, c config, result events.Result) error {
+// track records an environment's hosts, or forgets an environment that is now empty.
+func (d *Driver) track(r deploy.Request, c config, result events.Result) error {
 	if d.opt.Dir == "" || result.Outcome != events.Succeeded {
 		return nil
 	}
 	if result.Outputs["artifact"] == "" {
-		if err := os.Remove(d.path(r.Environment)); !errors.Is(err, fs.ErrNotExist) {
+		if err := os.Remove(d.trackingFile(r.Environment)); !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		return nil
 	}
-	text, err := json.Marshal(place{d.engine.Info().Installation, r.Environment, c.hosts(), r.Secrets, c.Compose})
-	return errors.Join(err, os.MkdirAll(d.opt.Dir, 0o700), os.WriteFile(d.path(r.Environment), text, 0o600))
+	text, err := json.Marshal(trackedEnvironment{d.engine.Info().Installation, r.Environment, c.hostNames(), r.Secrets, c.Compose})
+	return errors.Join(err, os.MkdirAll(d.opt.Dir, 0o700), os.WriteFile(d.trackingFile(r.Environment), text, 0o600))
 }
 
-// places are the environments of the installation that this worker knows.
-func (d *Driver) places() []place {
-	var list []place
+// trackedEnvironments returns the installation's environments that this worker has
+// recorded.
+func (d *Driver) trackedEnvironments() []trackedEnvironment {
+	var list []trackedEnvironment
 	for _, path := range files.Glob(d.opt.Dir, "*.json") {
-		var p place
+		var p trackedEnvironment
 		text, err := os.ReadFile(path)
 		if err == nil && json.Unmarshal(text, &p) == nil && p.Installation == d.engine.Info().Installation {
 			list = append(list, p)
@@ -59,17 +60,17 @@ func (d *Driver) places() []place {
 
 const (
 	watchInterval = 20 * time.Second
-	watchTime     = 15 * time.Second // for the answer of a host
+	statusTimeout = 15 * time.Second // for all hosts of an environment
 )
 
-// Guard looks at what runs, for Targets, until ctx ends.
+// Guard periodically checks what is running, for Targets, until ctx is done.
 func (d *Driver) Guard(ctx context.Context) {
 	every := time.NewTicker(watchInterval)
 	defer every.Stop()
 	for {
 		var seen []events.TargetInfo
-		for _, p := range d.places() {
-			if t, ok := d.look(ctx, p); ok {
+		for _, p := range d.trackedEnvironments() {
+			if t, ok := d.queryStatus(ctx, p); ok {
 				seen = append(seen, t)
 			}
 		}
@@ -84,54 +85,55 @@ func (d *Driver) Guard(ctx context.Context) {
 	}
 }
 
-// look adds up what runs on the hosts of an environment.
-func (d *Driver) look(ctx context.Context, p place) (all events.TargetInfo, ok bool) {
-	ctx, cancel := context.WithTimeout(ctx, watchTime)
+// queryStatus sums the status of an environment over its hosts.
+func (d *Driver) queryStatus(ctx context.Context, p trackedEnvironment) (all events.TargetInfo, ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	f := d.fleet(p.Environment, config{Hosts: p.Hosts, Compose: p.Compose}, true)
+	f := d.newHostGroup(p.Environment, config{Hosts: p.Hosts, Compose: p.Compose}, true)
 	defer f.close()
 	for _, m := range f {
-		st, err := m.on.Status(ctx, deploy.Request{Environment: p.Environment, Secrets: p.Secrets})
+		st, err := m.deployer.Status(ctx, deploy.Request{Environment: p.Environment, Secrets: p.Secrets})
 		if err != nil || st.Live == nil {
 			return all, false
 		}
 		t := st.Info()
 		all.Environment, all.Run, all.Artifact = t.Environment, t.Run, t.Artifact
-		if s, isStack := m.on.(*stack); isStack {
-			deployed, err := s.deployed(ctx)
+		if s, isStack := m.deployer.(*composeStack); isStack {
+			deployed, err := s.liveServices(ctx)
 			if err != nil {
 				return all, false
 			}
-			all.Artifacts = events.JoinArtifacts(deployed.named())
+			all.Artifacts = events.JoinArtifacts(deployed.namedArtifacts())
 		}
 		all.Instances, all.Healthy, all.Restarts = all.Instances+t.Instances, all.Healthy+t.Healthy, max(all.Restarts, t.Restarts)
 	}
 	return all, len(f) > 0
 }
 
-// Targets tells what runs in the environments that this worker has deployed to.
+// Targets returns what is running in the environments that this worker has deployed
+// to.
 func (d *Driver) Targets() []events.TargetInfo {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.seen
 }
 
-// outputPause is how often hosts are asked for what is printed.
-const outputPause = time.Second
+// outputPollInterval is how often hosts are polled for new logs.
+const outputPollInterval = time.Second
 
-// Output gives what the instances of an environment have printed: the last of
-// it, or what came after a cursor, for which it waits a while. ok is false where
-// this worker does not know the environment.
+// Output returns the logs of an environment's instances: the most recent ones, or
+// those after a cursor, waiting up to q.Wait for them. It returns false if this
+// worker does not know the environment.
 func (d *Driver) Output(ctx context.Context, q events.ReadDeployed) (events.DeployedOutput, bool) {
-	for _, p := range d.places() {
+	for _, p := range d.trackedEnvironments() {
 		if p.Environment != q.Environment {
 			continue
 		}
-		f := d.fleet(p.Environment, config{Hosts: p.Hosts, Compose: p.Compose}, true)
+		f := d.newHostGroup(p.Environment, config{Hosts: p.Hosts, Compose: p.Compose}, true)
 		defer f.close()
 		for until := time.Now().Add(time.Duration(q.Wait) * time.Millisecond); ; {
-			out, ok := f.output(ctx, q)
-			if !ok || len(out.Chunks) > 0 || time.Now().After(until) || !repeat.Pause(ctx, outputPause) {
+			out, ok := f.readOutput(ctx, q)
+			if !ok || len(out.Chunks) > 0 || time.Now().After(until) || !repeat.Pause(ctx, outputPollInterval) {
 				return out, ok
 			}
 		}
@@ -139,18 +141,18 @@ func (d *Driver) Output(ctx context.Context, q events.ReadDeployed) (events.Depl
 	return events.DeployedOutput{}, false
 }
 
-// output asks each host once. The cursor has one for each of them.
-func (f fleet) output(ctx context.Context, q events.ReadDeployed) (all events.DeployedOutput, ok bool) {
+// readOutput queries each host once. The cursor holds a position for each host.
+func (f hostGroup) readOutput(ctx context.Context, q events.ReadDeployed) (all events.DeployedOutput, ok bool) {
 	after := map[string]string{}
-	_ = json.Unmarshal([]byte(q.After), &after) // the first time there is none
+	_ = json.Unmarshal([]byte(q.After), &after) // the first request has no cursor
 	for _, m := range f {
-		out, err := m.on.Output(ctx, deploy.Request{Environment: q.Environment}, after[m.name])
+		out, err := m.deployer.Output(ctx, deploy.Request{Environment: q.Environment}, after[m.name])
 		if err != nil {
 			return all, false
 		}
 		all.Chunks, after[m.name] = append(all.Chunks, out.Chunks...), out.Next
 	}
-	next, _ := json.Marshal(after) // texts always encode
+	next, _ := json.Marshal(after) // strings always encode
 	all.Next = string(next)
 	return all, true
 }

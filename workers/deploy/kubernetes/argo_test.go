@@ -12,8 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// rollouts defines the kind of Argo Rollouts, as far as it matters here.
-const rollouts = `apiVersion: apiextensions.k8s.io/v1
+// rolloutCRD is a minimal definition of the Argo Rollout kind.
+const rolloutCRD = `apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: rollouts.argoproj.io}
 spec:
@@ -28,34 +28,35 @@ spec:
       schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
 `
 
-func TestArgoRolloutsSharesOutTheTraffic(t *testing.T) {
+func TestCanary_ArgoRollouts(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, strings.NewReplacer("apps/v1", "argoproj.io/v1alpha1", "kind: Deployment", "kind: Rollout",
-		"  replicas: 2", "  replicas: 2\n  strategy: {canary: {steps: [{setWeight: 20}, {pause: {}}]}}").Replace(shop))
-	s.Apply(rollouts)
+	s := newTestEnv(t, strings.NewReplacer("apps/v1", "argoproj.io/v1alpha1", "kind: Deployment", "kind: Rollout",
+		"  replicas: 2", "  replicas: 2\n  strategy: {canary: {steps: [{setWeight: 20}, {pause: {}}]}}").Replace(shopManifests))
+	s.Apply(rolloutCRD)
 	s.Kubectl("wait", "--for=condition=Established", "crd/rollouts.argoproj.io")
-	shares := s.argo()
+	shares := s.startFakeArgo()
 	canary := func(step, weight int) map[string]any {
 		return map[string]any{"artifact": v2, "strategy": "canary", "step": step, "weight": weight}
 	}
-	s.must(map[string]any{"artifact": v1, "strategy": "canary"})
-	s.must(canary(1, 10))
-	s.must(canary(2, 60))
-	s.must(undo(v2, v1))
-	s.must(canary(1, 30))
-	s.must(canary(2, 100))
+	s.mustDeploy(map[string]any{"artifact": v1, "strategy": "canary"})
+	s.mustDeploy(canary(1, 10))
+	s.mustDeploy(canary(2, 60))
+	s.mustDeploy(rollbackInputs(v2, v1))
+	s.mustDeploy(canary(1, 30))
+	s.mustDeploy(canary(2, 100))
 	want := []string{v1 + " 100", v2 + " 10", v2 + " 60", v1 + " 100", v2 + " 30", v2 + " 100", v2 + " 100"}
 	if got := shares(); strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }
 
-// argo stands in for the controller of Argo Rollouts: it takes each Rollout at once to
-// the step where it pauses, or to its end, and says so as the real one does. It gives
-// the images and their weights.
-func (s *site) argo() (shares func() []string) {
+// startFakeArgo simulates the Argo Rollouts controller: it immediately advances each
+// Rollout to its pause step or to completion, and sets the status as the real
+// controller does. The returned function stops it and returns the images and weights
+// that it saw.
+func (s *testEnv) startFakeArgo() (shares func() []string) {
 	s.Helper()
-	client := s.client().Resource(schema.GroupVersionResource{Group: "argoproj.io", Version: "v1alpha1", Resource: "rollouts"}).Namespace(s.Namespace)
+	client := s.adminClient().Resource(schema.GroupVersionResource{Group: "argoproj.io", Version: "v1alpha1", Resource: "rollouts"}).Namespace(s.Namespace)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	var all []string
@@ -87,7 +88,7 @@ func (s *site) argo() (shares func() []string) {
 		defer close(ended)
 		for ctx.Err() == nil {
 			look()
-			time.Sleep(10 * time.Millisecond) // as a controller, which hears of changes later
+			time.Sleep(10 * time.Millisecond) // a real controller also sees changes with a delay
 		}
 	}()
 	stop := func() { cancel(); <-ended }

@@ -12,13 +12,13 @@ import (
 	"github.com/penstock-cd/penstock/integration/kubetest"
 )
 
-func TestClustersTakeTurnsAndGoBackTogether(t *testing.T) {
+func TestMultiCluster_RollsBackTogether(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, shop)
+	s := newTestEnv(t, shopManifests)
 	east := kubetest.New(t)
-	s.join("east", east)
+	s.addCluster("east", east)
 	s.target["contexts"] = []any{"test", "east"}
-	if r := s.must(rolling(v1)); r.Outputs["instances"] != 4 {
+	if r := s.mustDeploy(rollingInputs(v1)); r.Outputs["instances"] != 4 {
 		t.Errorf("%v", r.Outputs)
 	}
 	images := func() string {
@@ -27,21 +27,21 @@ func TestClustersTakeTurnsAndGoBackTogether(t *testing.T) {
 	}
 	east.Apply("apiVersion: v1\nkind: ResourceQuota\nmetadata: {name: few}\nspec: {hard: {pods: '2'}}\n")
 	s.target["healthTimeout"] = "1s"
-	if e := s.fails(rolling(v2)); e.Code != "quota" || !strings.HasPrefix(e.Message, "east: ") {
+	if e := s.mustFail(rollingInputs(v2)); e.Code != "quota" || !strings.HasPrefix(e.Message, "east: ") {
 		t.Errorf("%+v", e)
 	}
 	if got := images(); got != v1+" "+v1 {
 		t.Errorf("after a failure in one of them: %s", got)
 	}
 	east.Kubectl("delete", "resourcequota", "few")
-	s.must(rolling(v2))
+	s.mustDeploy(rollingInputs(v2))
 	if got := images(); got != v2+" "+v2 {
 		t.Error(got)
 	}
 }
 
-// join adds the context of another cluster to the kubeconfig.
-func (s *site) join(name string, other *kubetest.Cluster) {
+// addCluster adds the context of another cluster to the kubeconfig.
+func (s *testEnv) addCluster(name string, other *kubetest.Cluster) {
 	s.Helper()
 	read := func(path string) (config map[string]any) {
 		text, err := os.ReadFile(path)
@@ -71,13 +71,13 @@ func (s *site) join(name string, other *kubetest.Cluster) {
 	}
 }
 
-func TestAWorkerSeesWhatRunsInstead(t *testing.T) {
+func TestGuard_ReportsDrift(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, shop)
-	s.must(rolling(v1))
-	sees := func() events.TargetInfo { // as a worker that has just started
+	s := newTestEnv(t, shopManifests)
+	s.mustDeploy(rollingInputs(v1))
+	sees := func() events.TargetInfo { // uses a newly started worker
 		t.Helper()
-		d := s.worker(s.Kubeconfig, "acme")
+		d := s.newDriver(s.Kubeconfig, "acme")
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go d.Guard(ctx)

@@ -24,8 +24,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/conformance"
 )
 
-// edge is the way into the cluster for a shop that has one.
-const edge = `---
+// shopRoute is an HTTPRoute to the shop's Service.
+const shopRoute = `---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata: {name: shop}
@@ -34,57 +34,57 @@ spec:
   rules: [{backendRefs: [{name: shop, port: 80}]}]
 `
 
-func TestTheTargetConforms(t *testing.T) {
+func TestConformance(t *testing.T) {
 	t.Parallel()
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
 	}
-	for name, route := range map[string]string{"by the number of pods": "", "by a gateway": edge} {
+	for name, route := range map[string]string{"by the number of pods": "", "by a gateway": shopRoute} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			conformance.Run(t, func(t *testing.T) *conformance.Site {
-				s := newSite(t, shop)
+				s := newTestEnv(t, shopManifests)
 				if route != "" {
-					s.gateway()
+					s.createGateway()
 				}
 				delete(s.target, "path") // the artifact has the manifests
-				f := newFront(s, route != "")
+				f := newFakeProxy(s, route != "")
 				s.target["url"] = f.url
-				at := &conformance.Site{Driver: s.driver, Kind: "kubernetes", Target: s.target, Artifacts: s.artifacts, Running: f.running, Foreign: true}
+				at := &conformance.Site{Driver: s.driver, Kind: "kubernetes", Target: s.target, Artifacts: s.artifacts, Running: f.runningArtifacts, Foreign: true}
 				at.Artifact = func(version, mode string) string {
 					notes := "version: " + version
 					if mode == "sick" {
 						notes += ", " + kubetest.Ill + ": " + kubetest.Unready
 					}
-					manifests := strings.Replace(shop, "{labels: {app: shop}}", "{labels: {app: shop}, annotations: {"+notes+"}}", 1) + route
+					manifests := strings.Replace(shopManifests, "{labels: {app: shop}}", "{labels: {app: shop}, annotations: {"+notes+"}}", 1) + route
 					digest, _, err := s.artifacts.Put(t.Context(), version, strings.NewReader(manifests))
 					if err != nil {
 						t.Fatal(err)
 					}
 					return digest
 				}
-				at.Kill = func() { s.restart("acme"); at.Driver = s.driver }
+				at.Kill = func() { s.restartWorker("acme"); at.Driver = s.driver }
 				return at
 			})
 		})
 	}
 }
 
-// gateway puts a Gateway into the namespace.
-func (s *site) gateway() {
+// createGateway creates a Gateway in the namespace.
+func (s *testEnv) createGateway() {
 	s.Helper()
 	s.Gateways()
 	s.Apply("apiVersion: gateway.networking.k8s.io/v1\nkind: Gateway\nmetadata: {name: edge}\nspec: {gatewayClassName: test, listeners: [{name: http, protocol: HTTP, port: 80}]}\n")
 }
 
-func TestARouteSharesOutTheTraffic(t *testing.T) {
+func TestCanary_HTTPRouteWeights(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, shop+edge)
-	s.gateway()
-	s.must(rolling(v1))
-	before := s.have("httproutes,services")
+	s := newTestEnv(t, shopManifests+shopRoute)
+	s.createGateway()
+	s.mustDeploy(rollingInputs(v1))
+	before := s.snapshotObjects("httproutes,services")
 	s.target["preview"] = "X-Preview: yes"
-	s.must(map[string]any{"artifact": v2, "strategy": "canary", "step": 1, "weight": 10})
+	s.mustDeploy(map[string]any{"artifact": v2, "strategy": "canary", "step": 1, "weight": 10})
 	const rules = `jsonpath={range .spec.rules[*]}{.matches[0].headers[*].name}{range .backendRefs[*]} {.name}={.weight}{end};{end}`
 	if got := s.Kubectl("get", "httproute", "shop", "-o", rules); got != "X-Preview shop-next=1; shop=90 shop-next=10;" {
 		t.Error(got)
@@ -92,39 +92,39 @@ func TestARouteSharesOutTheTraffic(t *testing.T) {
 	if got := s.Kubectl("get", "deployments", "-o", `jsonpath={range .items[*]}{.metadata.name}={.spec.replicas} {end}`); got != "shop=2 shop-next=1 " {
 		t.Error(got)
 	}
-	s.must(undo(v2, v1))
-	if diff := cmp.Diff(before, s.have("httproutes,services")); diff != "" {
+	s.mustDeploy(rollbackInputs(v2, v1))
+	if diff := cmp.Diff(before, s.snapshotObjects("httproutes,services")); diff != "" {
 		t.Errorf("an undo leaves (-before +now):\n%s", diff)
 	}
 }
 
-// front answers for the pods of the Service shop, which kwok plays: it sends each
-// request where a proxy of the cluster would.
-type front struct {
-	*site
-	client dynamic.Interface
-	routed bool
-	url    string
-	asked  atomic.Int64
-	sees   atomic.Pointer[view]
-	pods   sync.Map // versions by name, those of pods that are gone included
+// fakeProxy serves requests on behalf of the shop's pods, which kwok only simulates.
+// It routes each request as the cluster's proxy would.
+type fakeProxy struct {
+	*testEnv
+	client   dynamic.Interface
+	routed   bool
+	url      string
+	requests atomic.Int64
+	routing  atomic.Pointer[routingTable]
+	pods     sync.Map // versions by pod name, including deleted pods
 }
 
-// view is what the cluster says of its traffic.
-type view struct {
-	weights  map[string]int64    // of Services
-	versions map[string][]string // of the ready pods behind each
+// routingTable is a snapshot of how the cluster routes traffic.
+type routingTable struct {
+	weights  map[string]int64    // by Service
+	versions map[string][]string // the versions of each Service's ready pods
 }
 
-func newFront(s *site, routed bool) *front {
-	f := &front{site: s, client: s.client(), routed: routed}
+func newFakeProxy(s *testEnv, routed bool) *fakeProxy {
+	f := &fakeProxy{testEnv: s, client: s.adminClient(), routed: routed}
 	ctx, cancel := context.WithCancel(context.Background())
 	changes := []schema.GroupVersionResource{{Group: "discovery.k8s.io", Version: "v1", Resource: "endpointslices"}}
 	if routed {
 		changes = append(changes, schema.GroupVersionResource{Group: "gateway.networking.k8s.io", Version: "v1", Resource: "httproutes"})
 	}
 	var ended sync.WaitGroup
-	var turn sync.Mutex // what was seen first must not replace what was seen later
+	var turn sync.Mutex // keeps an older snapshot from replacing a newer one
 	for _, of := range changes {
 		seen, err := f.client.Resource(of).Namespace(s.Namespace).Watch(ctx, metav1.ListOptions{})
 		if err != nil {
@@ -133,8 +133,8 @@ func newFront(s *site, routed bool) *front {
 		ended.Go(func() {
 			for range seen.ResultChan() {
 				turn.Lock()
-				if v, err := f.look(ctx); err == nil {
-					f.sees.Store(v)
+				if v, err := f.readRoutingTable(ctx); err == nil {
+					f.routing.Store(v)
 				}
 				turn.Unlock()
 			}
@@ -146,8 +146,8 @@ func newFront(s *site, routed bool) *front {
 	return f
 }
 
-// client speaks to the cluster as an administrator.
-func (s *site) client() dynamic.Interface {
+// adminClient returns a client with administrator access to the cluster.
+func (s *testEnv) adminClient() dynamic.Interface {
 	s.Helper()
 	config, err := clientcmd.BuildConfigFromFlags("", s.Kubeconfig)
 	if err != nil {
@@ -161,7 +161,7 @@ func (s *site) client() dynamic.Interface {
 	return client
 }
 
-func (f *front) list(ctx context.Context, group, version, resource string) ([]unstructured.Unstructured, error) {
+func (f *fakeProxy) list(ctx context.Context, group, version, resource string) ([]unstructured.Unstructured, error) {
 	list, err := f.client.Resource(schema.GroupVersionResource{Group: group, Version: version, Resource: resource}).Namespace(f.Namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, err
@@ -169,15 +169,15 @@ func (f *front) list(ctx context.Context, group, version, resource string) ([]un
 	return list.Items, nil
 }
 
-func (f *front) look(ctx context.Context) (*view, error) {
-	v := &view{weights: map[string]int64{"shop": 1}, versions: map[string][]string{}}
+func (f *fakeProxy) readRoutingTable(ctx context.Context) (*routingTable, error) {
+	v := &routingTable{weights: map[string]int64{"shop": 1}, versions: map[string][]string{}}
 	if f.routed {
 		routes, err := f.list(ctx, "gateway.networking.k8s.io", "v1", "httproutes")
 		if err != nil || len(routes) == 0 {
 			return nil, errors.Join(err, errors.New("there is no route"))
 		}
 		rules, _, _ := unstructured.NestedSlice(routes[0].Object, "spec", "rules")
-		refs := rules[len(rules)-1].(map[string]any)["backendRefs"].([]any) // before it there may be one for previews
+		refs := rules[len(rules)-1].(map[string]any)["backendRefs"].([]any) // a preview rule may precede it
 		clear(v.weights)
 		for _, ref := range refs {
 			ref := ref.(map[string]any)
@@ -195,7 +195,7 @@ func (f *front) look(ctx context.Context) (*view, error) {
 	for _, p := range pods {
 		f.pods.Store(p.GetName(), p.GetAnnotations()["version"])
 	}
-	ending := map[string][]string{} // a proxy sends requests to pods that end where there are no others
+	ending := map[string][]string{} // a proxy falls back to terminating pods if none is ready
 	for _, e := range slicesOf {
 		points, _, _ := unstructured.NestedSlice(e.Object, "endpoints")
 		service := e.GetLabels()["kubernetes.io/service-name"]
@@ -222,8 +222,8 @@ func (f *front) look(ctx context.Context) (*view, error) {
 	return v, nil
 }
 
-func (f *front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	v, n := f.sees.Load(), f.asked.Add(1)
+func (f *fakeProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	v, n := f.routing.Load(), f.requests.Add(1)
 	service, total := "shop", int64(0)
 	for _, weight := range v.weights {
 		total += weight
@@ -239,8 +239,8 @@ func (f *front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	conformance.Handler(versions[n%int64(len(versions))], "ok").ServeHTTP(w, r)
 }
 
-// running gives the artifact of each pod. Those that end do not count.
-func (f *front) running() []string {
+// runningArtifacts returns the artifact of each pod that is not terminating.
+func (f *fakeProxy) runningArtifacts() []string {
 	f.Helper()
 	pods, err := f.list(f.Context(), "", "v1", "pods")
 	if err != nil {

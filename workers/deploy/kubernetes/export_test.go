@@ -2,5 +2,5 @@ package kubernetes
 
 import "reflect"
 
-// Documented are the settings that the manual has.
-var Documented = reflect.TypeFor[config]()
+// ConfigType is the type whose settings the documentation must cover.
+var ConfigType = reflect.TypeFor[config]()

@@ -15,36 +15,38 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// patience is how long a pod may be without its image, or crash, before a deployment
-// gives up: some images come a little later, and some programs wait for others.
-const patience = 30 * time.Second
+// podFailureTimeout is how long a pod may crash or fail to pull its image before the
+// deployment fails. Some images are published late, and some programs wait for their
+// dependencies.
+const podFailureTimeout = 30 * time.Second
 
-// grace is how much longer to wait for the reason, where the cluster is slow to tell it.
-const grace = 10 * time.Second
+// diagnosisGracePeriod is the extra time to wait for the cluster to report why a
+// rollout is stuck.
+const diagnosisGracePeriod = 10 * time.Second
 
-// rollout waits until the pods of all workloads are new and healthy. When one sticks,
-// the error is the reason.
-func (x *change) rollout(ctx context.Context, objects []*object) error {
+// waitForRollout waits until the pods of all workloads are updated and healthy. If a
+// workload is stuck, the error explains why.
+func (x *clusterDeployment) waitForRollout(ctx context.Context, objects []*object) error {
 	last, since := "", time.Now()
-	var first time.Time // when a trouble was seen that does not pass by itself
+	var first time.Time // when a persistent problem was first seen
 	limit := time.Duration(x.HealthTimeout)
 	return poll(ctx, func() (bool, error) {
 		var left []string
-		var sticks *object
+		var pending *object
 		for _, o := range objects {
-			if pods(o) == nil || o.GetKind() == "Job" || o.GetKind() == "CronJob" {
+			if podSpecs(o) == nil || o.GetKind() == "Job" || o.GetKind() == "CronJob" {
 				continue
 			}
-			there, err := x.cluster.get(ctx, keyOf(o))
+			existing, err := x.cluster.get(ctx, keyOf(o))
 			if err != nil {
 				return false, err
 			}
-			if there == nil {
+			if existing == nil {
 				return false, &deploy.Failure{Code: "removed", Message: fmt.Sprintf("somebody removed %s during the deployment", keyOf(o)), Retryable: true}
 			}
-			if what := lacks(there); what != "" {
+			if what := pendingReason(existing); what != "" {
 				left = append(left, fmt.Sprintf("%s: %s", keyOf(o), what))
-				sticks = cmp.Or(sticks, there)
+				pending = cmp.Or(pending, existing)
 			}
 		}
 		if len(left) == 0 {
@@ -52,67 +54,67 @@ func (x *change) rollout(ctx context.Context, objects []*object) error {
 		}
 		if now := strings.Join(left, ", "); now != last {
 			last, since = now, time.Now()
-			x.to.Progress(now)
+			x.reporter.Progress(now)
 		}
 		idle := time.Since(since)
 		if idle < min(limit, time.Second) {
 			return false, nil
 		}
-		t, err := x.trouble(ctx, sticks)
+		t, err := x.diagnoseWorkload(ctx, pending)
 		if err != nil {
 			return false, err
 		}
-		if !t.firm {
+		if !t.persistent {
 			first = time.Time{}
 		} else if first.IsZero() {
 			first = since
 		}
 		enough := limit
-		if t.vague {
-			enough += grace
+		if t.causeUnknown {
+			enough += diagnosisGracePeriod
 		}
-		if idle < enough && !t.over && (!t.firm || time.Since(first) < patience) {
-			x.to.Progress(t.Message + " (" + left[0] + ")")
+		if idle < enough && !t.terminal && (!t.persistent || time.Since(first) < podFailureTimeout) {
+			x.reporter.Progress(t.Message + " (" + left[0] + ")")
 			return false, nil
 		}
 		t.Message += " (" + left[0] + ")"
 		if t.Output != "" {
-			x.to.Note("the last that it printed:")
-			x.to.Output(t.Output)
+			x.reporter.Note("the last that it printed:")
+			x.reporter.Output(t.Output)
 		}
 		return false, &t.Failure
 	})
 }
 
-func number(o *object, path ...string) int64 {
+func intField(o *object, path ...string) int64 {
 	n, _, _ := unstructured.NestedInt64(o.Object, path...)
 	return n
 }
 
-// lacks says what a workload still lacks; "" when it has rolled out, and for kinds
-// that only others know.
-func lacks(o *object) string {
+// pendingReason describes what a workload's rollout is waiting for. It returns "" if
+// the rollout is complete or the kind is unknown.
+func pendingReason(o *object) string {
 	if isRollout(o) {
-		return argoLacks(o)
+		return argoPendingReason(o)
 	}
-	want, ready := counts(o)
-	updated, old := number(o, "status", "updatedReplicas"), int64(0)
+	want, ready := replicaCounts(o)
+	updated, old := intField(o, "status", "updatedReplicas"), int64(0)
 	switch o.GetKind() {
 	case "Deployment":
-		old = number(o, "status", "replicas") - updated
+		old = intField(o, "status", "replicas") - updated
 	case "StatefulSet":
-		if kind, _, _ := unstructured.NestedString(o.Object, "spec", "updateStrategy", "type"); kind == "OnDelete" || updated >= want-number(o, "spec", "updateStrategy", "rollingUpdate", "partition") {
+		if kind, _, _ := unstructured.NestedString(o.Object, "spec", "updateStrategy", "type"); kind == "OnDelete" || updated >= want-intField(o, "spec", "updateStrategy", "rollingUpdate", "partition") {
 			updated = want
 		}
 	case "DaemonSet":
-		updated = number(o, "status", "updatedNumberScheduled")
+		updated = intField(o, "status", "updatedNumberScheduled")
 	case "Pod":
 		updated = want
 	default:
 		return ""
 	}
 	switch {
-	case o.GetKind() != "Pod" && number(o, "status", "observedGeneration") < o.GetGeneration():
+	case o.GetKind() != "Pod" && intField(o, "status", "observedGeneration") < o.GetGeneration():
 		return "not begun"
 	case updated < want:
 		return fmt.Sprintf("%d of %d pods are new", updated, want)
@@ -124,27 +126,27 @@ func lacks(o *object) string {
 	return ""
 }
 
-// counts gives how many pods a workload is to have, and how many are available.
-func counts(o *object) (want, ready int64) {
-	want, ready = 1, number(o, "status", "availableReplicas")
+// replicaCounts returns a workload's desired and available pod counts.
+func replicaCounts(o *object) (want, ready int64) {
+	want, ready = 1, intField(o, "status", "availableReplicas")
 	if n, ok, _ := unstructured.NestedInt64(o.Object, "spec", "replicas"); ok {
 		want = n
 	}
 	switch o.GetKind() {
 	case "DaemonSet":
-		want, ready = number(o, "status", "desiredNumberScheduled"), number(o, "status", "numberAvailable")
+		want, ready = intField(o, "status", "desiredNumberScheduled"), intField(o, "status", "numberAvailable")
 	case "Pod":
 		status, _, _ := unstructured.NestedMap(o.Object, "status")
-		if condition(status, "Ready")["status"] == "True" {
+		if findCondition(status, "Ready")["status"] == "True" {
 			ready = 1
 		}
 	}
 	return want, ready
 }
 
-// argoLacks is lacks for a Rollout. One that has steps from a workflow pauses when it
-// has the share of its step.
-func argoLacks(o *object) string {
+// argoPendingReason is pendingReason for an Argo Rollout. A Rollout whose steps come
+// from a workflow pauses when it reaches the step's weight.
+func argoPendingReason(o *object) string {
 	seen, _, _ := unstructured.NestedString(o.Object, "status", "observedGeneration")
 	if n, err := strconv.ParseInt(seen, 10, 64); err != nil || n < o.GetGeneration() {
 		return "not begun"
@@ -152,63 +154,63 @@ func argoLacks(o *object) string {
 	phase, _, _ := unstructured.NestedString(o.Object, "status", "phase")
 	message, _, _ := unstructured.NestedString(o.Object, "status", "message")
 	steps, _, _ := unstructured.NestedSlice(o.Object, "spec", "strategy", "canary", "steps")
-	if phase == "Healthy" || phase == "Paused" && len(steps) == 2 && number(o, "status", "currentStepIndex") == 1 {
+	if phase == "Healthy" || phase == "Paused" && len(steps) == 2 && intField(o, "status", "currentStepIndex") == 1 {
 		return ""
 	}
 	return strings.ToLower(cmp.Or(phase, "not begun")) + strings.TrimRight(": "+message, ": ")
 }
 
-// trouble is why a workload sticks.
-type trouble struct {
+// rolloutProblem is the reason that a workload is stuck.
+type rolloutProblem struct {
 	deploy.Failure
-	firm  bool // it does not pass by itself, as a rule
-	over  bool // the cluster itself has given up
-	vague bool // the cluster does not say it
+	persistent   bool // unlikely to resolve without intervention
+	terminal     bool // the cluster has given up on the rollout
+	causeUnknown bool // the cluster has not reported a cause
 }
 
-func stuck(code, format string, args ...any) trouble {
-	return trouble{Failure: deploy.Failure{Code: code, Message: fmt.Sprintf(format, args...), Retryable: true}}
+func newRolloutProblem(code, format string, args ...any) rolloutProblem {
+	return rolloutProblem{Failure: deploy.Failure{Code: code, Message: fmt.Sprintf(format, args...), Retryable: true}}
 }
 
-// trouble finds out why a workload sticks.
-func (x *change) trouble(ctx context.Context, o *object) (trouble, error) {
+// diagnoseWorkload determines why a workload is stuck.
+func (x *clusterDeployment) diagnoseWorkload(ctx context.Context, o *object) (rolloutProblem, error) {
 	status, _, _ := unstructured.NestedMap(o.Object, "status")
-	over := condition(status, "Progressing")["reason"] == "ProgressDeadlineExceeded" || isRollout(o) && status["phase"] == "Degraded"
-	if c := condition(status, "ReplicaFailure"); c["status"] == "True" {
-		t := stuck("pods_refused", "the cluster makes no pods: %v", c["message"])
+	over := findCondition(status, "Progressing")["reason"] == "ProgressDeadlineExceeded" || isRollout(o) && status["phase"] == "Degraded"
+	if c := findCondition(status, "ReplicaFailure"); c["status"] == "True" {
+		t := newRolloutProblem("pods_refused", "the cluster makes no pods: %v", c["message"])
 		if strings.Contains(t.Message, "exceeded quota") {
 			t.Code = "quota"
 		}
-		t.over = over
+		t.terminal = over
 		return t, nil
 	}
-	list, err := x.pods(ctx, o)
+	list, err := x.listPods(ctx, o)
 	if err != nil {
-		return trouble{}, err
+		return rolloutProblem{}, err
 	}
-	slices.SortFunc(list, func(a, b object) int { // the newest first
+	slices.SortFunc(list, func(a, b object) int { // newest first
 		return b.GetCreationTimestamp().Compare(a.GetCreationTimestamp().Time)
 	})
-	t := stuck("never_healthy", "nothing has changed for %s", x.HealthTimeout)
-	t.vague = true
+	t := newRolloutProblem("never_healthy", "nothing has changed for %s", x.HealthTimeout)
+	t.causeUnknown = true
 	for _, p := range list {
 		status, _, _ := unstructured.NestedMap(p.Object, "status")
-		if p.GetDeletionTimestamp() == nil && condition(status, "Ready")["status"] != "True" {
-			t, err = x.sick(ctx, &p, status)
+		if p.GetDeletionTimestamp() == nil && findCondition(status, "Ready")["status"] != "True" {
+			t, err = x.diagnosePod(ctx, &p, status)
 			break
 		}
 	}
 	if len(list) == 0 {
-		if event, err := x.warning(ctx, o); err == nil && event != "" {
-			t = stuck("pods_refused", "the cluster makes no pods: %s", event)
+		if event, err := x.latestWarning(ctx, o); err == nil && event != "" {
+			t = newRolloutProblem("pods_refused", "the cluster makes no pods: %s", event)
 		}
 	}
-	t.over = over
+	t.terminal = over
 	return t, err
 }
 
-// pods are those of a workload.
-func (x *change) pods(ctx context.Context, o *object) ([]object, error) {
+// listPods returns the pods of a workload.
+func (x *clusterDeployment) listPods(ctx context.Context, o *object) ([]object, error) {
 	selector, _, _ := unstructured.NestedStringMap(o.Object, "spec", "selector", "matchLabels")
 	if o.GetKind() == "Pod" {
 		return []object{*o}, nil
@@ -216,56 +218,57 @@ func (x *change) pods(ctx context.Context, o *object) ([]object, error) {
 	if track, ok, _ := unstructured.NestedString(o.Object, "spec", "template", "metadata", "labels", labelTrack); ok && track == trackNext {
 		selector[labelTrack] = track
 	}
-	return x.cluster.list(ctx, key{"v1", "Pod", o.GetNamespace(), ""}, metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector})})
+	return x.cluster.list(ctx, objectKey{"v1", "Pod", o.GetNamespace(), ""}, metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector})})
 }
 
-// sick says why a pod is not ready.
-func (x *change) sick(ctx context.Context, p *object, status map[string]any) (trouble, error) {
-	if c := condition(status, "PodScheduled"); c["status"] == "False" {
-		return stuck("no_node", "no node takes pod %s: %v", p.GetName(), c["message"]), nil
+// diagnosePod determines why a pod is not ready.
+func (x *clusterDeployment) diagnosePod(ctx context.Context, p *object, status map[string]any) (rolloutProblem, error) {
+	if c := findCondition(status, "PodScheduled"); c["status"] == "False" {
+		return newRolloutProblem("no_node", "no node takes pod %s: %v", p.GetName(), c["message"]), nil
 	}
 	for _, field := range []string{"initContainerStatuses", "containerStatuses"} {
 		list, _, _ := unstructured.NestedSlice(status, field)
 		for _, c := range list {
 			c, _ := c.(map[string]any)
-			if t, ok := x.waits(ctx, p, c); ok {
+			if t, ok := x.diagnoseContainer(ctx, p, c); ok {
 				return t, nil
 			}
 		}
 	}
-	event, err := x.warning(ctx, p)
-	t := stuck("never_healthy", "pod %s is not ready: %s", p.GetName(), cmp.Or(event, "the cluster does not say why"))
-	t.vague = event == ""
+	event, err := x.latestWarning(ctx, p)
+	t := newRolloutProblem("never_healthy", "pod %s is not ready: %s", p.GetName(), cmp.Or(event, "the cluster does not say why"))
+	t.causeUnknown = event == ""
 	return t, err
 }
 
-// waits says why a container does not run, if it does not.
-func (x *change) waits(ctx context.Context, p *object, c map[string]any) (trouble, bool) {
+// diagnoseContainer determines why a container is not running. It returns false if
+// it finds no problem.
+func (x *clusterDeployment) diagnoseContainer(ctx context.Context, p *object, c map[string]any) (rolloutProblem, bool) {
 	reason, _, _ := unstructured.NestedString(c, "state", "waiting", "reason")
 	message, _, _ := unstructured.NestedString(c, "state", "waiting", "message")
 	ended, _, _ := unstructured.NestedMap(c, "lastState", "terminated")
 	if now, ok, _ := unstructured.NestedMap(c, "state", "terminated"); ok {
 		ended = now
 	}
-	var t trouble
+	var t rolloutProblem
 	switch {
 	case slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull", "RegistryUnavailable"}, reason):
-		t = stuck("image_unavailable", "pod %s does not get its image: %s", p.GetName(), cmp.Or(message, fmt.Sprintf("%s %v", reason, c["image"])))
+		t = newRolloutProblem("image_unavailable", "pod %s does not get its image: %s", p.GetName(), cmp.Or(message, fmt.Sprintf("%s %v", reason, c["image"])))
 	case reason == "CreateContainerConfigError" || reason == "CreateContainerError" || reason == "RunContainerError":
-		t = stuck("start_failed", "container %v of pod %s cannot start: %s", c["name"], p.GetName(), cmp.Or(message, reason))
+		t = newRolloutProblem("start_failed", "container %v of pod %s cannot start: %s", c["name"], p.GetName(), cmp.Or(message, reason))
 	case len(ended) > 0 && ended["exitCode"] != int64(0):
-		t = stuck("crashed", "container %v of pod %s ended with exit code %v (%v) and %v restarts", c["name"], p.GetName(), ended["exitCode"], ended["reason"], c["restartCount"])
-		t.Output = x.printed(ctx, p, fmt.Sprint(c["name"]), reason == "CrashLoopBackOff")
+		t = newRolloutProblem("crashed", "container %v of pod %s ended with exit code %v (%v) and %v restarts", c["name"], p.GetName(), ended["exitCode"], ended["reason"], c["restartCount"])
+		t.Output = x.tailLogs(ctx, p, fmt.Sprint(c["name"]), reason == "CrashLoopBackOff")
 	default:
 		return t, false
 	}
-	t.firm = true
+	t.persistent = true
 	return t, true
 }
 
-// printed is the last that a container has printed.
-func (x *change) printed(ctx context.Context, p *object, container string, previous bool) string {
-	text, err := x.cluster.raw.Get().AbsPath("/api/v1/namespaces", p.GetNamespace(), "pods", p.GetName(), "log").
+// tailLogs returns a container's last log lines.
+func (x *clusterDeployment) tailLogs(ctx context.Context, p *object, container string, previous bool) string {
+	text, err := x.cluster.restClient.Get().AbsPath("/api/v1/namespaces", p.GetNamespace(), "pods", p.GetName(), "log").
 		Param("container", container).Param("tailLines", "20").Param("previous", strconv.FormatBool(previous)).Do(ctx).Raw()
 	if err != nil {
 		return ""
@@ -273,9 +276,9 @@ func (x *change) printed(ctx context.Context, p *object, container string, previ
 	return string(text)
 }
 
-// warning is the last that the cluster complained of an object.
-func (x *change) warning(ctx context.Context, o *object) (string, error) {
-	events, err := x.cluster.list(ctx, key{"v1", "Event", o.GetNamespace(), ""}, metav1.ListOptions{FieldSelector: "type=Warning,involvedObject.uid=" + string(o.GetUID())})
+// latestWarning returns the message of an object's most recent Warning event.
+func (x *clusterDeployment) latestWarning(ctx context.Context, o *object) (string, error) {
+	events, err := x.cluster.list(ctx, objectKey{"v1", "Event", o.GetNamespace(), ""}, metav1.ListOptions{FieldSelector: "type=Warning,involvedObject.uid=" + string(o.GetUID())})
 	if err != nil || len(events) == 0 {
 		return "", err
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// annotationRelease says for which release a job runs.
+// annotationRelease names the release that a Job runs for.
 const annotationRelease = "penstock.release"
 
 // annotationHelmHook marks the objects that Helm would run as hooks.
@@ -22,7 +22,7 @@ const annotationHelmHook = "helm.sh/hook"
 
 // skipOneTimeWork keeps the Jobs and the Helm hook Pods of a release from running,
 // and returns them. Jobs stay in the release so that finished ones are not pruned.
-func (r *release) skipOneTimeWork() (skipped []key) {
+func (r *release) skipOneTimeWork() (skipped []objectKey) {
 	r.Ran = true
 	r.Objects = slices.DeleteFunc(r.Objects, func(o *object) bool {
 		hook := o.GetKind() == "Pod" && o.GetAnnotations()[annotationHelmHook] != ""
@@ -34,9 +34,8 @@ func (r *release) skipOneTimeWork() (skipped []key) {
 	return skipped
 }
 
-// runJobs runs the jobs of a release that has just come, one after the other, before
-// any pod of it starts.
-func (x *change) runJobs(ctx context.Context, a arrangement) error {
+// runJobs runs a new release's Jobs one at a time, before any of its pods start.
+func (x *clusterDeployment) runJobs(ctx context.Context, a releaseState) error {
 	for _, name := range []string{a.Live, a.Beside} {
 		r := x.Releases[name]
 		if r == nil || r.Ran {
@@ -61,104 +60,105 @@ func (x *change) runJobs(ctx context.Context, a arrangement) error {
 	return nil
 }
 
-// runJob runs a job to its end. What it prints is in the task's log.
-func (x *change) runJob(ctx context.Context, o *object, release string) error {
+// runJob runs a Job to completion and copies its logs to the task log.
+func (x *clusterDeployment) runJob(ctx context.Context, o *object, release string) error {
 	k := keyOf(o)
-	there, err := x.cluster.get(ctx, k)
+	existing, err := x.cluster.get(ctx, k)
 	if err != nil {
 		return err
 	}
-	if there != nil && there.GetAnnotations()[annotationRelease] != release { // a job cannot run twice
-		if err := x.allows(there, x.request.Fence); err != nil {
+	if existing != nil && existing.GetAnnotations()[annotationRelease] != release { // a Job cannot run twice, so delete the old one
+		if err := x.checkOwnership(existing, x.request.Fence); err != nil {
 			return err
 		}
 		if err := x.cluster.remove(ctx, k); err != nil {
 			return err
 		}
-		if err := x.cluster.gone(ctx, k); err != nil {
+		if err := x.cluster.waitForDeletion(ctx, k); err != nil {
 			return err
 		}
 	}
-	x.to.Progress("running " + k.String())
+	x.reporter.Progress("running " + k.String())
 	o = o.DeepCopy()
-	o.SetAnnotations(with(o.GetAnnotations(), annotationRelease, release))
-	if _, err := x.put(ctx, o, true); err != nil {
+	o.SetAnnotations(withAnnotation(o.GetAnnotations(), annotationRelease, release))
+	if _, err := x.applyFenced(ctx, o, true); err != nil {
 		return err
 	}
-	logs := &jobLogs{change: x, seen: map[string]bool{}}
+	logs := &jobLogStreamer{clusterDeployment: x, seen: map[string]bool{}}
 	defer logs.Wait()
 	return poll(ctx, func() (bool, error) {
-		there, err := x.cluster.get(ctx, k)
+		existing, err := x.cluster.get(ctx, k)
 		if err != nil {
 			return false, err
 		}
-		if there == nil {
+		if existing == nil {
 			return false, &deploy.Failure{Code: "removed", Message: fmt.Sprintf("somebody removed %s while it ran", k), Retryable: true}
 		}
-		if err := logs.follow(ctx, there); err != nil {
+		if err := logs.streamNewPods(ctx, existing); err != nil {
 			return false, err
 		}
-		status, _, _ := unstructured.NestedMap(there.Object, "status")
-		if c := condition(status, "Failed"); c["status"] == "True" {
+		status, _, _ := unstructured.NestedMap(existing.Object, "status")
+		if c := findCondition(status, "Failed"); c["status"] == "True" {
 			return false, &deploy.Failure{Code: "job_failed", Message: fmt.Sprintf("%s failed: %v", k, c["message"]), Retryable: true}
 		}
-		return condition(status, "Complete")["status"] == "True", nil
+		return findCondition(status, "Complete")["status"] == "True", nil
 	})
 }
 
-func with(notes map[string]string, name, value string) map[string]string {
-	if notes == nil {
-		notes = map[string]string{}
+func withAnnotation(annotations map[string]string, name, value string) map[string]string {
+	if annotations == nil {
+		annotations = map[string]string{}
 	}
-	notes[name] = value
-	return notes
+	annotations[name] = value
+	return annotations
 }
 
-// jobLogs copies what the pods of a job print.
-type jobLogs struct {
-	*change
+// jobLogStreamer copies the logs of a Job's pods to the task output.
+type jobLogStreamer struct {
+	*clusterDeployment
 	sync.WaitGroup
 	seen map[string]bool
 }
 
-// follow begins with pods that have started since the last call.
-func (l *jobLogs) follow(ctx context.Context, job *object) error {
-	pods, err := l.cluster.list(ctx, key{"v1", "Pod", job.GetNamespace(), ""}, metav1.ListOptions{LabelSelector: "batch.kubernetes.io/controller-uid=" + string(job.GetUID())})
+// streamNewPods starts streaming the logs of pods that have started since the last
+// call.
+func (l *jobLogStreamer) streamNewPods(ctx context.Context, job *object) error {
+	pods, err := l.cluster.list(ctx, objectKey{"v1", "Pod", job.GetNamespace(), ""}, metav1.ListOptions{LabelSelector: "batch.kubernetes.io/controller-uid=" + string(job.GetUID())})
 	for _, p := range pods {
 		phase, _, _ := unstructured.NestedString(p.Object, "status", "phase")
 		if phase == "Pending" || phase == "" || l.seen[p.GetName()] {
 			continue
 		}
 		l.seen[p.GetName()] = true
-		for _, spec := range podsOf(&p) {
-			l.Go(func() { l.copy(ctx, &p, spec) })
+		for _, spec := range containerNames(&p) {
+			l.Go(func() { l.streamContainer(ctx, &p, spec) })
 		}
 	}
 	return err
 }
 
-func podsOf(p *object) (names []string) {
-	for _, spec := range pods(p) {
-		for _, c := range containers(spec) {
+func containerNames(p *object) (names []string) {
+	for _, spec := range podSpecs(p) {
+		for _, c := range podContainers(spec) {
 			names = append(names, fmt.Sprint(c["name"]))
 		}
 	}
 	return names
 }
 
-func (l *jobLogs) copy(ctx context.Context, p *object, container string) {
-	from, err := l.cluster.raw.Get().AbsPath("/api/v1/namespaces", p.GetNamespace(), "pods", p.GetName(), "log").
+func (l *jobLogStreamer) streamContainer(ctx context.Context, p *object, container string) {
+	from, err := l.cluster.restClient.Get().AbsPath("/api/v1/namespaces", p.GetNamespace(), "pods", p.GetName(), "log").
 		Param("container", container).Param("follow", "true").Stream(ctx)
 	if err == nil {
 		defer from.Close()
-		_, err = io.Copy(printer{l.to}, from)
+		_, err = io.Copy(outputWriter{l.reporter}, from)
 	}
 	if err != nil && ctx.Err() == nil {
-		l.to.Note(fmt.Sprintf("what pod %s printed cannot be read: %s", p.GetName(), strings.TrimSpace(err.Error())))
+		l.reporter.Note(fmt.Sprintf("what pod %s printed cannot be read: %s", p.GetName(), strings.TrimSpace(err.Error())))
 	}
 }
 
-// printer writes to the output of the task.
-type printer struct{ deploy.Reporter }
+// outputWriter is an io.Writer for the task's output.
+type outputWriter struct{ deploy.Reporter }
 
-func (p printer) Write(text []byte) (int, error) { p.Output(string(text)); return len(text), nil }
+func (p outputWriter) Write(text []byte) (int, error) { p.Output(string(text)); return len(text), nil }

@@ -17,7 +17,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-const migration = `---
+const migrationJob = `---
 apiVersion: batch/v1
 kind: Job
 metadata: {name: migrate}
@@ -31,26 +31,26 @@ spec:
       containers: [{name: migrate, image: shop, command: [./migrate]}]
 `
 
-// A job is a part of the task: it ends before the first new pod starts, and what it
-// prints is in the log.
-func TestJobsEndBeforeTheRollout(t *testing.T) {
+// A Job is part of the task: it finishes before the first new pod starts, and its
+// logs go to the task log.
+func TestJobs_FinishBeforeRollout(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, shop)
-	job := strings.Replace(migration, "HOST}", s.node("table orders: 3 columns added\n")+"}\n      tolerations: [{operator: Exists}]", 1)
-	s.write("shop.yaml", shop+job)
-	task := s.job(rolling(v1))
-	if r := s.do(t.Context(), task); r.Error != nil {
+	s := newTestEnv(t, shopManifests)
+	job := strings.Replace(migrationJob, "HOST}", s.addFakeNode("table orders: 3 columns added\n")+"}\n      tolerations: [{operator: Exists}]", 1)
+	s.writeManifest("shop.yaml", shopManifests+job)
+	task := s.newJob(rollingInputs(v1))
+	if r := s.runJob(t.Context(), task); r.Error != nil {
 		t.Fatalf("%+v", r.Error)
 	}
 	if got := workertest.Text(task.Stdout); got != "table orders: 3 columns added\n" {
 		t.Errorf("the log has %q\n%s", got, task.Note)
 	}
-	s.must(rolling(v2)) // it runs again
+	s.mustDeploy(rollingInputs(v2)) // the Job runs again
 	if got := s.Kubectl("get", "job", "migrate", "-o", "jsonpath={.spec.template.spec.containers[0].image} {.status.succeeded}"); got != v2+" 1" {
 		t.Error(got)
 	}
-	s.write("shop.yaml", shop+strings.Replace(job, "note: none", kubetest.Ill+": "+kubetest.Crashes, 1))
-	if e := s.fails(rolling(v1)); e.Code != "job_failed" {
+	s.writeManifest("shop.yaml", shopManifests+strings.Replace(job, "note: none", kubetest.Ill+": "+kubetest.Crashes, 1))
+	if e := s.mustFail(rollingInputs(v1)); e.Code != "job_failed" {
 		t.Errorf("%+v", e)
 	}
 	if got := s.Kubectl("get", "deployment", "shop", "-o", `jsonpath={.metadata.annotations.deployment\.kubernetes\.io/revision} {.spec.template.spec.containers[0].image}`); got != "2 "+v2 {
@@ -58,18 +58,19 @@ func TestJobsEndBeforeTheRollout(t *testing.T) {
 	}
 }
 
-// node adds a node whose containers print a text. Its name and a toleration lead pods
-// there: those of other tests would be lost with it.
-func (s *site) node(prints string) string {
+// addFakeNode adds a node whose containers log the given text, and returns its name.
+// The node is tainted so that other tests' pods, which would be lost with it, are
+// not scheduled there.
+func (s *testEnv) addFakeNode(logs string) string {
 	s.Helper()
 	kubelet := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, "/containerLogs/"+s.Namespace+"/") {
-			io.WriteString(w, prints)
+			io.WriteString(w, logs)
 		}
 	}))
 	kubelet.StartTLS()
 	s.Cleanup(kubelet.Close)
-	_, port, _ := net.SplitHostPort(kubelet.Listener.Addr().String()) // it has one
+	_, port, _ := net.SplitHostPort(kubelet.Listener.Addr().String()) // a listener's address always has a port
 	name := "node-" + s.Namespace
 	s.Apply(fmt.Sprintf(`apiVersion: v1
 kind: Node
@@ -82,7 +83,7 @@ status:
   allocatable: {cpu: '8', memory: 8Gi, pods: '100'}
   conditions: [{type: Ready, status: 'True', reason: KubeletReady}]
 `, name, port))
-	nodes := s.client().Resource(schema.GroupVersionResource{Version: "v1", Resource: "nodes"})
-	s.Cleanup(func() { _ = nodes.Delete(context.Background(), name, metav1.DeleteOptions{}) }) // all of it ends with the tests anyway
+	nodes := s.adminClient().Resource(schema.GroupVersionResource{Version: "v1", Resource: "nodes"})
+	s.Cleanup(func() { _ = nodes.Delete(context.Background(), name, metav1.DeleteOptions{}) }) // best effort: the cluster is deleted after the tests
 	return name
 }

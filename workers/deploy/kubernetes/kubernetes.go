@@ -1,14 +1,14 @@
 // Package kubernetes deploys manifests to Kubernetes clusters.
 //
-// A deployment leads from what an environment has to what it is to have
-// (arrangements), and the cluster has all the memory there is: a Secret beside the
-// application, with the manifests of the live release, of the one beside it and of
-// those before, and with what each attempt wanted. So any worker can finish what
-// another one began, and what comes back is exactly what was there.
+// A deployment moves an environment from its current release state to the desired
+// one. All state is stored in the cluster, in a Secret next to the application. The
+// Secret holds the manifests of the live release, the canary and earlier releases,
+// and the plan of each attempt. Any worker can therefore finish what another one
+// started, and a rollback restores exactly what was there.
 //
-// Objects are brought by server-side apply. Annotations say which environment owns
-// them and which fence brought them, so that an older task, another environment and
-// another installation are refused at each object.
+// Objects are written with server-side apply. Annotations record the owning
+// environment and the fence of the last write, so each object rejects older tasks,
+// other environments and other installations.
 package kubernetes
 
 import (
@@ -20,26 +20,26 @@ import (
 
 // Options configure a Driver.
 type Options struct {
-	// Kubeconfig is a file with the clusters. Where it is empty, they are those that
-	// kubectl finds, or the one in which this process runs.
+	// Kubeconfig is the path of a kubeconfig file. If it is empty, the driver uses the
+	// one that kubectl would, or the cluster that this process runs in.
 	Kubeconfig string
-	// Dir keeps where the environments are that were deployed, for Targets. Without it
-	// these are unknown.
+	// Dir is the directory that records the deployed environments. Without it, Targets
+	// returns nothing.
 	Dir string
 }
 
 // Driver is the deploy.Driver for target "kubernetes".
-type Driver struct{ frame }
+type Driver struct{ baseDriver }
 
-type frame = driver.Frame
+type baseDriver = driver.Frame
 
-// New gives a Driver. It deploys nothing before Greet.
+// New returns a Driver. Deployments wait until Greet is called.
 func New(opt Options) *Driver {
 	return &Driver{driver.New(driver.Target{
 		Dir:   opt.Dir,
-		Check: func(r deploy.Request) error { _, err := read(r); return err },
+		Check: func(r deploy.Request) error { _, err := parseConfig(r); return err },
 		Open: func(ctx context.Context, t driver.Task) (driver.Environment, error) {
-			return open(ctx, t, opt.Kubeconfig)
+			return openClusters(ctx, t, opt.Kubeconfig)
 		},
 	})}
 }

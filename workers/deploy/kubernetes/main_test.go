@@ -21,8 +21,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(conformance.Tests(m)) }
 
-// shop is an application with a Service.
-const shop = `apiVersion: v1
+// shopManifests is a Deployment with a Service.
+const shopManifests = `apiVersion: v1
 kind: Service
 metadata: {name: shop}
 spec:
@@ -45,14 +45,14 @@ spec:
 `
 
 // v1 and v2 are images of the application.
-var v1, v2 = image('1'), image('2')
+var v1, v2 = imageWithDigest('1'), imageWithDigest('2')
 
-func image(digit byte) string {
+func imageWithDigest(digit byte) string {
 	return "registry.acme.example/shop@sha256:" + strings.Repeat(string(digit), 64)
 }
 
-// site is an environment in a namespace of its own.
-type site struct {
+// testEnv is an environment in its own namespace.
+type testEnv struct {
 	*testing.T
 	*kubetest.Cluster
 	driver      *kubernetes.Driver
@@ -62,36 +62,39 @@ type site struct {
 	secrets     map[string]string
 	artifacts   *workertest.Artifacts
 	grant       int64
-	dir         string // of workers
+	workerDir   string
 }
 
-// newSite gives an environment whose manifests are in a folder of the worker's host.
-func newSite(t *testing.T, manifests string) *site {
-	s := &site{T: t, Cluster: kubetest.New(t), environment: "production", artifacts: workertest.NewArtifacts(), dir: t.TempDir()}
+// newTestEnv returns an environment whose manifests are in a directory on the
+// worker's host.
+func newTestEnv(t *testing.T, manifests string) *testEnv {
+	s := &testEnv{T: t, Cluster: kubetest.New(t), environment: "production", artifacts: workertest.NewArtifacts(), workerDir: t.TempDir()}
 	s.target = map[string]any{"path": t.TempDir(), "bake": "10ms", "drain": "10ms", "healthTimeout": "20s"}
-	s.write("shop.yaml", manifests)
-	s.restart("acme")
+	s.writeManifest("shop.yaml", manifests)
+	s.restartWorker("acme")
 	return s
 }
 
-func (s *site) write(name, text string) {
+func (s *testEnv) writeManifest(name, text string) {
 	s.Helper()
 	if err := os.WriteFile(filepath.Join(s.target["path"].(string), name), []byte(text), 0o600); err != nil {
 		s.Fatal(err)
 	}
 }
 
-// restart makes a worker that knows nothing of the one before.
-func (s *site) restart(installation string) { s.driver = s.worker(s.Kubeconfig, installation) }
+// restartWorker replaces the driver with a new one that has no in-memory state.
+func (s *testEnv) restartWorker(installation string) {
+	s.driver = s.newDriver(s.Kubeconfig, installation)
+}
 
-func (s *site) worker(kubeconfig, installation string) *kubernetes.Driver {
-	d := kubernetes.New(kubernetes.Options{Kubeconfig: kubeconfig, Dir: s.dir})
+func (s *testEnv) newDriver(kubeconfig, installation string) *kubernetes.Driver {
+	d := kubernetes.New(kubernetes.Options{Kubeconfig: kubeconfig, Dir: s.workerDir})
 	d.Greet(events.ServerInfo{Installation: installation})
 	return d
 }
 
-// job is a task for the environment.
-func (s *site) job(with map[string]any) *workers.Job {
+// newJob returns a task for the environment.
+func (s *testEnv) newJob(with map[string]any) *workers.Job {
 	s.grant++
 	job := workertest.New(s.T, with)
 	job.ID, job.Run, job.Kind, job.Runs, job.Artifacts = fmt.Sprintf("%s-%d", s.environment, s.grant), fmt.Sprintf("run-%d", s.grant), deploy.Kind, events.RunsOnce, s.artifacts
@@ -100,42 +103,43 @@ func (s *site) job(with map[string]any) *workers.Job {
 	return job
 }
 
-func (s *site) do(ctx context.Context, job *workers.Job) events.Result {
+func (s *testEnv) runJob(ctx context.Context, job *workers.Job) events.Result {
 	return deploy.New(map[string]deploy.Driver{"kubernetes": s.driver}).Do(ctx, job)
 }
 
-// must carries out a task that succeeds.
-func (s *site) must(with map[string]any) events.Result {
+// mustDeploy runs a task that must succeed.
+func (s *testEnv) mustDeploy(with map[string]any) events.Result {
 	s.Helper()
-	job := s.job(with)
-	r := s.do(s.Context(), job)
+	job := s.newJob(with)
+	r := s.runJob(s.Context(), job)
 	if r.Outcome != events.Succeeded {
 		s.Fatalf("%v: %s %+v\n%s%s", with, r.Outcome, r.Error, job.Note, job.Stdout)
 	}
 	return r
 }
 
-// fails carries out a task that fails and takes everything back, and gives its error.
-func (s *site) fails(with map[string]any) *events.TaskError {
+// mustFail runs a task that must fail and roll back, and returns its error.
+func (s *testEnv) mustFail(with map[string]any) *events.TaskError {
 	s.Helper()
-	job := s.job(with)
-	r := s.do(s.Context(), job)
+	job := s.newJob(with)
+	r := s.runJob(s.Context(), job)
 	if r.Outcome != events.Failed || r.Facts[deploy.FactUndone] != true {
 		s.Fatalf("%v: %s %+v\n%s%s", with, r.Outcome, r, job.Note, job.Stdout)
 	}
 	return r.Error
 }
 
-func rolling(artifact string) map[string]any {
+func rollingInputs(artifact string) map[string]any {
 	return map[string]any{"artifact": artifact, "strategy": "rolling"}
 }
 
-func undo(artifact, previous string) map[string]any {
+func rollbackInputs(artifact, previous string) map[string]any {
 	return map[string]any{"artifact": previous, "undo": artifact, "strategy": "rolling"}
 }
 
-// have gives what people see of objects: all that is not the cluster's own.
-func (s *site) have(kinds string) string {
+// snapshotObjects returns the objects of the given kinds without the fields that the
+// cluster sets.
+func (s *testEnv) snapshotObjects(kinds string) string {
 	s.Helper()
 	var list struct{ Items []map[string]any }
 	if err := json.Unmarshal([]byte(s.Kubectl("get", kinds, "-o", "json")), &list); err != nil {

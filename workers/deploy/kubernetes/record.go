@@ -23,83 +23,84 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// arrangement is what an environment has: a live release, and one beside it that has
-// a part of the traffic. They are names in record.Releases.
-type arrangement struct {
+// releaseState is an environment's live release, and an optional canary (Beside)
+// with its share of the traffic. Both are keys of environmentRecord.Releases.
+type releaseState struct {
 	Live   string `json:"live,omitempty"`
 	Beside string `json:"beside,omitempty"`
 	Weight int    `json:"weight,omitempty"`
 }
 
-// attempt is a task that came to the cluster.
+// attempt is the record of a deployment task that reached the cluster.
 type attempt struct {
 	ID     string         `json:"id"`
-	Was    arrangement    `json:"was"`
-	Want   arrangement    `json:"want"`
-	Shift  bool           `json:"shift,omitempty"`  // the new release gets the traffic beside the old one, before it takes its place
-	Undo   string         `json:"undo,omitempty"`   // the artifact that it takes back
-	Served bool           `json:"served,omitempty"` // it has served or interrupted traffic
+	Was    releaseState   `json:"was"`
+	Want   releaseState   `json:"want"`
+	Shift  bool           `json:"shift,omitempty"`  // the new release takes all traffic alongside the old one before replacing it
+	Undo   string         `json:"undo,omitempty"`   // the artifact being rolled back
+	Served bool           `json:"served,omitempty"` // the attempt has served or interrupted traffic
 	Result *events.Result `json:"result,omitempty"`
 }
 
-// record is what a cluster remembers of an environment.
-type record struct {
-	Fence    events.Fence        `json:"fence"` // the highest that was seen
-	Now      arrangement         `json:"now"`
-	Attempts []attempt           `json:"attempts,omitempty"` // the newest last
-	Objects  []key               `json:"objects,omitempty"`  // all that may be there
+// environmentRecord is an environment's state as stored in a cluster.
+type environmentRecord struct {
+	Fence    events.Fence        `json:"fence"` // the highest fence seen
+	Now      releaseState        `json:"now"`
+	Attempts []attempt           `json:"attempts,omitempty"` // oldest first
+	Objects  []objectKey         `json:"objects,omitempty"`  // all objects that may exist
 	Releases map[string]*release `json:"releases,omitempty"`
 }
 
-// Limits of a record.
+// Limits of an environmentRecord.
 const (
-	keepAttempts = 5
-	keepReleases = 3       // that were live, beside those in use
-	maxRecord    = 1000000 // bytes, compressed; a Secret can have 1 MiB
+	retainedAttempts = 5
+	retainedReleases = 3       // formerly live releases, in addition to those in use
+	maxRecordSize    = 1000000 // compressed bytes; a Secret holds at most 1 MiB
 )
 
-// scope is one environment of one installation in a namespace.
-type scope struct{ installation, environment string }
+// envScope identifies one environment of one installation in a namespace.
+type envScope struct{ installation, environment string }
 
-var unfit = regexp.MustCompile(`[^a-z0-9]+`)
+var invalidNameChars = regexp.MustCompile(`[^a-z0-9]+`)
 
-// scopeName is an environment as a part of the names of objects.
-func scopeName(environment string) string {
-	name := strings.Trim(unfit.ReplaceAllString(strings.ToLower(environment), "-"), "-")
+// objectNamePrefix returns the prefix of the names of objects created for an
+// environment.
+func objectNamePrefix(environment string) string {
+	name := strings.Trim(invalidNameChars.ReplaceAllString(strings.ToLower(environment), "-"), "-")
 	return "penstock-" + name[:min(len(name), 100)]
 }
 
-func (s scope) key(namespace string) key {
+func (s envScope) recordKey(namespace string) objectKey {
 	sum := sha256.Sum256([]byte(s.installation + "/" + s.environment))
-	return key{"v1", "Secret", namespace, scopeName(s.environment) + "-" + hex.EncodeToString(sum[:4])}
+	return objectKey{"v1", "Secret", namespace, objectNamePrefix(s.environment) + "-" + hex.EncodeToString(sum[:4])}
 }
 
-// errStale says that a later task has come to the environment.
+// errStale means that a newer task has reached the environment.
 var errStale = &deploy.Failure{Code: "stale_fence", Message: "a later deployment has come to the environment"}
 
-// memory is a record in its cluster.
-type memory struct {
-	record
+// recordStore holds an environmentRecord and persists it in a Secret.
+type recordStore struct {
+	environmentRecord
 	cluster *cluster
-	scope
-	at      key
-	version string // of the Secret; "" where there is none
+	envScope
+	secretKey       objectKey
+	resourceVersion string // "" if the Secret does not exist
 }
 
-// load reads the record of an environment.
-func load(ctx context.Context, c *cluster, s scope) (*memory, error) {
-	m := &memory{cluster: c, scope: s, at: s.key(c.namespace)}
-	return m, m.read(ctx)
+// loadRecord reads the record of an environment.
+func loadRecord(ctx context.Context, c *cluster, s envScope) (*recordStore, error) {
+	m := &recordStore{cluster: c, envScope: s, secretKey: s.recordKey(c.namespace)}
+	return m, m.reload(ctx)
 }
 
-func (m *memory) read(ctx context.Context) error {
-	o, err := m.cluster.get(ctx, m.at)
-	m.record, m.version = record{}, ""
+func (m *recordStore) reload(ctx context.Context) error {
+	o, err := m.cluster.get(ctx, m.secretKey)
+	m.environmentRecord, m.resourceVersion = environmentRecord{}, ""
 	if err == nil && o != nil {
-		m.version = o.GetResourceVersion()
+		m.resourceVersion = o.GetResourceVersion()
 		text, _, _ := unstructured.NestedString(o.Object, "data", "record")
-		if err = unpack(text, &m.record); err != nil {
-			err = fmt.Errorf("secret %s in namespace %s cannot be read: %w", m.at.Name, m.at.Namespace, err)
+		if err = decodeRecord(text, &m.environmentRecord); err != nil {
+			err = fmt.Errorf("secret %s in namespace %s cannot be read: %w", m.secretKey.Name, m.secretKey.Namespace, err)
 		}
 	}
 	if m.Releases == nil {
@@ -108,66 +109,67 @@ func (m *memory) read(ctx context.Context) error {
 	return err
 }
 
-// save writes the record, unless somebody else has done so since it was read.
-func (m *memory) save(ctx context.Context) error {
-	text, err := pack(m.record)
+// save writes the record. It returns errStale if another writer has changed it since
+// it was read.
+func (m *recordStore) save(ctx context.Context) error {
+	text, err := encodeRecord(m.environmentRecord)
 	if err != nil {
 		return err
 	}
-	if size := base64.StdEncoding.DecodedLen(len(text)); size > maxRecord {
-		return &deploy.Failure{Code: "manifests_too_large", Message: fmt.Sprintf("the manifests of the last releases have %d KB when they are compressed, and the cluster keeps %d KB; leave out large definitions that change rarely", size/1000, maxRecord/1000)}
+	if size := base64.StdEncoding.DecodedLen(len(text)); size > maxRecordSize {
+		return &deploy.Failure{Code: "manifests_too_large", Message: fmt.Sprintf("the manifests of the last releases have %d KB when they are compressed, and the cluster keeps %d KB; leave out large definitions that change rarely", size/1000, maxRecordSize/1000)}
 	}
-	o := m.at.object()
+	o := m.secretKey.newObject()
 	o.SetLabels(map[string]string{labelEnvironment: labelValue(m.environment), labelRole: "record"})
 	o.SetAnnotations(map[string]string{annotationInstallation: m.installation, annotationEnvironment: m.environment})
-	o.SetResourceVersion(m.version)
+	o.SetResourceVersion(m.resourceVersion)
 	o.Object["data"] = map[string]any{"record": text}
-	r, _, err := m.cluster.resource(ctx, m.at)
+	r, _, err := m.cluster.resourceClient(ctx, m.secretKey)
 	if err != nil {
 		return err
 	}
 	var now *object
-	err = try(ctx, func() (err error) {
-		if m.version == "" {
-			now, err = r.Create(ctx, o, metav1.CreateOptions{FieldManager: manager})
+	err = retryTransient(ctx, func() (err error) {
+		if m.resourceVersion == "" {
+			now, err = r.Create(ctx, o, metav1.CreateOptions{FieldManager: fieldManager})
 		} else {
-			now, err = r.Update(ctx, o, metav1.UpdateOptions{FieldManager: manager})
+			now, err = r.Update(ctx, o, metav1.UpdateOptions{FieldManager: fieldManager})
 		}
 		return err
 	})
 	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) {
-		there, readErr := m.cluster.get(ctx, m.at)
+		there, readErr := m.cluster.get(ctx, m.secretKey)
 		if readErr != nil {
 			return readErr
 		}
 		if there == nil {
 			return errStale
 		}
-		if is, _, _ := unstructured.NestedString(there.Object, "data", "record"); is != text { // else only the answer was lost
+		if is, _, _ := unstructured.NestedString(there.Object, "data", "record"); is != text { // if equal, the write succeeded and only the response was lost
 			return errStale
 		}
 		now, err = there, nil
 	}
 	if err != nil {
-		return told(m.at, err)
+		return wrapAPIError(m.secretKey, err)
 	}
-	m.version = now.GetResourceVersion()
+	m.resourceVersion = now.GetResourceVersion()
 	return nil
 }
 
-// attempt finds what is known of a task.
-func (m *memory) attempt(id string) *attempt {
+// findAttempt returns the attempt with an ID, or nil.
+func (m *recordStore) findAttempt(id string) *attempt {
 	if i := slices.IndexFunc(m.Attempts, func(a attempt) bool { return a.ID == id }); i >= 0 {
 		return &m.Attempts[i]
 	}
 	return nil
 }
 
-// forget drops what nobody needs any more.
-func (m *memory) forget() {
-	m.Attempts = m.Attempts[max(0, len(m.Attempts)-keepAttempts):]
+// trimHistory drops old attempts and unreferenced releases.
+func (m *recordStore) trimHistory() {
+	m.Attempts = m.Attempts[max(0, len(m.Attempts)-retainedAttempts):]
 	used := map[string]bool{m.Now.Beside: true}
-	for name, n := m.Now.Live, 0; m.Releases[name] != nil && n <= keepReleases && !used[name]; n++ {
+	for name, n := m.Now.Live, 0; m.Releases[name] != nil && n <= retainedReleases && !used[name]; n++ {
 		used[name] = true
 		name = m.Releases[name].Before
 	}
@@ -183,15 +185,15 @@ func (m *memory) forget() {
 	}
 }
 
-// pack gives a value as data of a Secret.
-func pack(v any) (string, error) {
+// encodeRecord encodes a value as gzipped JSON in base64, for a Secret.
+func encodeRecord(v any) (string, error) {
 	var out bytes.Buffer
 	z := gzip.NewWriter(&out)
 	err := errors.Join(json.NewEncoder(z).Encode(v), z.Close())
 	return base64.StdEncoding.EncodeToString(out.Bytes()), err
 }
 
-func unpack(text string, v any) error {
+func decodeRecord(text string, v any) error {
 	packed, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
 		return err

@@ -6,7 +6,7 @@ import (
 )
 
 func TestSkipOneTimeWork(t *testing.T) {
-	objects, err := decode([]byte(`apiVersion: v1
+	objects, err := decodeObjects([]byte(`apiVersion: v1
 kind: List
 items:
 - {apiVersion: batch/v1, kind: Job, metadata: {name: migrate}}
@@ -21,11 +21,11 @@ items:
 	if got := r.skipOneTimeWork(); len(got) != 2 || got[0].Name != "migrate" || got[1].Name != "seed" {
 		t.Errorf("skipped %v", got)
 	}
-	x := &change{memory: &memory{record: record{Releases: map[string]*release{"r": r}}}} // it has no cluster to run a Job in
-	if err := x.runJobs(t.Context(), arrangement{Live: "r"}); err != nil {
+	x := &clusterDeployment{recordStore: &recordStore{environmentRecord: environmentRecord{Releases: map[string]*release{"r": r}}}} // no cluster, so running a Job would panic
+	if err := x.runJobs(t.Context(), releaseState{Live: "r"}); err != nil {
 		t.Fatal(err)
 	}
-	applied, err := x.arrange(t.Context(), arrangement{Live: "r"}, false)
+	applied, err := x.buildObjects(t.Context(), releaseState{Live: "r"}, false)
 	var names []string
 	for _, o := range applied {
 		names = append(names, o.GetName())

@@ -17,75 +17,77 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
-// release is a version of the application, as its objects say. It is never changed.
+// release is a version of the application, as a set of objects.
 type release struct {
-	Artifact string    `json:"artifact,omitempty"` // "" for what was there before the first deployment
+	Artifact string    `json:"artifact,omitempty"` // "" for the objects that existed before the first deployment
 	Run      string    `json:"run,omitempty"`
 	Before   string    `json:"before,omitempty"` // the release that it replaced
 	Objects  []*object `json:"objects"`
-	Ran      bool      `json:"ran,omitempty"` // its jobs have ended well
+	Ran      bool      `json:"ran,omitempty"` // its Jobs have succeeded or were skipped
 }
 
-// secretsDir is where the files of secrets are in containers.
+// secretsDir is where secret files are mounted in containers.
 const secretsDir = "/run/penstock"
 
-// release makes the release that a request brings.
-func (s *source) release(ctx context.Context, namespace string) (*release, error) {
-	objects, err := s.read(ctx)
+// buildRelease builds the request's release from the manifests.
+func (s *manifestSource) buildRelease(ctx context.Context, namespace string) (*release, error) {
+	objects, err := s.readObjects(ctx)
 	if err != nil {
 		return nil, err
 	}
 	r := &release{Artifact: s.request.Artifact, Run: s.request.Run, Objects: objects}
-	env, refs, err := s.variables()
+	env, refs, err := s.containerEnv()
 	if err != nil {
 		return nil, err
 	}
-	held := s.secret(namespace)
+	secretObject := s.buildSecret(namespace)
 	var seen []string
-	put := false
+	found := false
 	for _, o := range objects {
-		here := false
-		for _, pod := range pods(o) {
+		usesImage := false
+		for _, pod := range podSpecs(o) {
 			var changed []map[string]any
-			for _, c := range containers(pod) {
+			for _, c := range podContainers(pod) {
 				image, _ := c["image"].(string)
 				seen = append(seen, image)
-				if !s.deploys(image) {
+				if !s.isDeployedImage(image) {
 					continue
 				}
 				if isImage(s.request.Artifact) {
 					c["image"] = s.request.Artifact
 				}
-				setEnv(c, env, refs, held)
+				setEnv(c, env, refs, secretObject)
 				changed = append(changed, c)
 			}
-			if len(changed) > 0 && held != nil {
-				mount(pod, changed, held.GetName())
+			if len(changed) > 0 && secretObject != nil {
+				mountSecrets(pod, changed, secretObject.GetName())
 			}
-			here = here || len(changed) > 0
+			usesImage = usesImage || len(changed) > 0
 		}
-		put = put || here
-		if here && o.GetKind() != "Job" && o.GetKind() != "CronJob" {
-			s.settle(o)
+		found = found || usesImage
+		if usesImage && o.GetKind() != "Job" && o.GetKind() != "CronJob" {
+			s.applySettings(o)
 		}
 	}
-	if !put && (s.Image != "" || isImage(s.request.Artifact)) {
+	if !found && (s.Image != "" || isImage(s.request.Artifact)) {
 		slices.Sort(seen)
-		return nil, badManifests("no container in %s has the image %s; there are: %s; name the one that is deployed with image in the target", s.shown(),
+		return nil, manifestErrorf("no container in %s has the image %s; there are: %s; name the one that is deployed with image in the target", s.displayPath(),
 			cmp.Or(s.Image, driver.Untagged(s.request.Artifact)), cmp.Or(strings.Join(slices.Compact(seen), ", "), "none"))
 	}
-	if held != nil {
-		r.Objects = append(r.Objects, held)
+	if secretObject != nil {
+		r.Objects = append(r.Objects, secretObject)
 	}
 	return r, nil
 }
 
-// isImage reports whether an artifact is an image, and not the manifests themselves.
+// isImage reports whether an artifact is an image rather than the manifests
+// themselves.
 func isImage(artifact string) bool { return strings.Contains(artifact, "@") }
 
-// deploys reports whether an image in the manifests stands for what is deployed. In
-// manifests that are the artifact all do, unless the target names one.
-func (s *source) deploys(image string) bool {
+// isDeployedImage reports whether an image in the manifests is the one being
+// deployed. If the manifests are the artifact, every image is, unless the target
+// names one.
+func (s *manifestSource) isDeployedImage(image string) bool {
 	image, artifact := driver.Untagged(image), driver.Untagged(s.request.Artifact)
 	switch {
 	case s.Image != "":
@@ -96,34 +98,35 @@ func (s *source) deploys(image string) bool {
 	return image == artifact || image == artifact[strings.LastIndexByte(artifact, '/')+1:]
 }
 
-// settle puts the settings of the deployment into a workload.
-func (s *source) settle(o *object) {
+// applySettings sets a workload's replicas and strategy from the deployment's
+// settings.
+func (s *manifestSource) applySettings(o *object) {
 	if s.Instances > 0 && o.GetKind() != "DaemonSet" {
-		set(o.Object, int64(s.Instances), "spec", "replicas")
+		setField(o.Object, int64(s.Instances), "spec", "replicas")
 	}
-	if s.request.Strategy == "canary" && isRollout(o) { // the workflow has the steps
-		set(o.Object, []any{}, "spec", "strategy", "canary", "steps")
+	if s.request.Strategy == "canary" && isRollout(o) { // the workflow defines the steps
+		setField(o.Object, []any{}, "spec", "strategy", "canary", "steps")
 	}
 	if o.GetKind() != "Deployment" {
 		return
 	}
 	if s.request.Strategy == "recreate" {
-		set(o.Object, map[string]any{"type": recreate}, "spec", "strategy")
-	} else if !has(o, "spec", "strategy", "type") { // else that of an earlier deployment would stay
-		set(o.Object, "RollingUpdate", "spec", "strategy", "type")
+		setField(o.Object, map[string]any{"type": strategyRecreate}, "spec", "strategy")
+	} else if !hasField(o, "spec", "strategy", "type") { // otherwise an earlier deployment's strategy would persist
+		setField(o.Object, "RollingUpdate", "spec", "strategy", "type")
 	}
 }
 
-// recreate is the strategy of a Deployment that ends its old pods first.
-const recreate = "Recreate"
+// strategyRecreate is the Deployment strategy that stops the old pods first.
+const strategyRecreate = "Recreate"
 
-// set replaces a value. The maps above it are there, or are made.
-func set(m map[string]any, value any, path ...string) {
-	_ = unstructured.SetNestedField(m, value, path...) // what is no map is refused by the cluster
+// setField sets a nested field, creating intermediate maps as needed.
+func setField(m map[string]any, value any, path ...string) {
+	_ = unstructured.SetNestedField(m, value, path...) // fails only on a malformed manifest, which the cluster rejects
 }
 
-// pods are the specifications of pods in an object.
-func pods(o *object) []map[string]any {
+// podSpecs returns the pod specs in an object.
+func podSpecs(o *object) []map[string]any {
 	for _, path := range [][]string{{"spec", "template", "spec"}, {"spec", "jobTemplate", "spec", "template", "spec"}, {"spec"}} {
 		if spec, ok, _ := unstructured.NestedFieldNoCopy(o.Object, path...); ok {
 			if spec, ok := spec.(map[string]any); ok && spec["containers"] != nil {
@@ -134,7 +137,7 @@ func pods(o *object) []map[string]any {
 	return nil
 }
 
-func containers(pod map[string]any) (all []map[string]any) {
+func podContainers(pod map[string]any) (all []map[string]any) {
 	for _, field := range []string{"initContainers", "containers"} {
 		list, _ := pod[field].([]any)
 		for _, c := range list {
@@ -146,23 +149,23 @@ func containers(pod map[string]any) (all []map[string]any) {
 	return all
 }
 
-// shows reports whether a workload has the pods of the release's artifact.
-func (r *release) shows(o *object) bool {
-	return slices.ContainsFunc(pods(o), func(pod map[string]any) bool {
-		return !isImage(r.Artifact) || slices.ContainsFunc(containers(pod), func(c map[string]any) bool { return c["image"] == r.Artifact })
+// isArtifactWorkload reports whether a workload's pods run the release's artifact.
+func (r *release) isArtifactWorkload(o *object) bool {
+	return slices.ContainsFunc(podSpecs(o), func(pod map[string]any) bool {
+		return !isImage(r.Artifact) || slices.ContainsFunc(podContainers(pod), func(c map[string]any) bool { return c["image"] == r.Artifact })
 	})
 }
 
-// variables are those that the application gets, and the names of secrets by those
-// that stand for one.
-func (s *source) variables() (env, refs map[string]string, err error) {
+// containerEnv returns the application's plain environment variables, and a map from
+// the variables that refer to a secret to that secret's name.
+func (s *manifestSource) containerEnv() (env, refs map[string]string, err error) {
 	const mark = "\x00secret:"
 	marks := map[string]string{}
 	for name := range s.request.Values {
 		marks[name] = mark + name
 	}
 	env = s.request.Environ()
-	delete(env, "PENSTOCK_RUN") // pods would start again for every run
+	delete(env, "PENSTOCK_RUN") // it would restart the pods on every run
 	maps.Copy(env, s.Env)
 	if env, err = secret.Environ(env, marks); err != nil {
 		return nil, nil, err
@@ -177,9 +180,10 @@ func (s *source) variables() (env, refs map[string]string, err error) {
 	return env, refs, nil
 }
 
-// secret is the object with the environment's secrets; nil where there are none. Its
-// name changes with them, so that pods start again, and go back, with their own.
-func (s *source) secret(namespace string) *object {
+// buildSecret returns the Secret with the environment's secrets, or nil if there are
+// none. Its name depends on its content, so a change restarts the pods and a
+// rollback restores the old values.
+func (s *manifestSource) buildSecret(namespace string) *object {
 	if len(s.request.Values) == 0 {
 		return nil
 	}
@@ -187,15 +191,16 @@ func (s *source) secret(namespace string) *object {
 	for name, value := range s.request.Values {
 		data[name] = base64.StdEncoding.EncodeToString([]byte(value))
 	}
-	text, _ := json.Marshal(data) // texts always encode
+	text, _ := json.Marshal(data) // strings always encode
 	sum := sha256.Sum256(text)
-	o := key{"v1", "Secret", namespace, scopeName(s.request.Environment) + "-secrets-" + hex.EncodeToString(sum[:5])}.object()
+	o := objectKey{"v1", "Secret", namespace, objectNamePrefix(s.request.Environment) + "-secrets-" + hex.EncodeToString(sum[:5])}.newObject()
 	o.Object["data"], o.Object["immutable"] = data, true
 	return o
 }
 
-// setEnv adds variables to a container. They replace those of the same name.
-func setEnv(c map[string]any, env, refs map[string]string, held *object) {
+// setEnv adds environment variables to a container, replacing any with the same
+// name.
+func setEnv(c map[string]any, env, refs map[string]string, secretObject *object) {
 	list, _ := c["env"].([]any)
 	list = slices.DeleteFunc(slices.Clone(list), func(v any) bool {
 		old, _ := v.(map[string]any)
@@ -206,13 +211,13 @@ func setEnv(c map[string]any, env, refs map[string]string, held *object) {
 		list = append(list, map[string]any{"name": name, "value": env[name]})
 	}
 	for _, name := range slices.Sorted(maps.Keys(refs)) {
-		list = append(list, map[string]any{"name": name, "valueFrom": map[string]any{"secretKeyRef": map[string]any{"name": held.GetName(), "key": refs[name]}}})
+		list = append(list, map[string]any{"name": name, "valueFrom": map[string]any{"secretKeyRef": map[string]any{"name": secretObject.GetName(), "key": refs[name]}}})
 	}
 	c["env"] = list
 }
 
-// mount gives containers of a pod the files of the secrets.
-func mount(pod map[string]any, to []map[string]any, name string) {
+// mountSecrets mounts the named Secret in the given containers of a pod.
+func mountSecrets(pod map[string]any, to []map[string]any, name string) {
 	volumes, _ := pod["volumes"].([]any)
 	pod["volumes"] = append(slices.Clip(volumes), map[string]any{"name": "penstock-secrets", "secret": map[string]any{"secretName": name}})
 	for _, c := range to {
@@ -223,16 +228,16 @@ func mount(pod map[string]any, to []map[string]any, name string) {
 	}
 }
 
-// is reports whether a release has an artifact. An image is its digest, whatever
-// registry it comes from. No release has none.
-func (r *release) is(artifact string) bool {
+// hasArtifact reports whether a release deploys an artifact. Images are compared by
+// digest, ignoring the registry. A nil release matches only "".
+func (r *release) hasArtifact(artifact string) bool {
 	if r == nil {
 		return artifact == ""
 	}
 	return driver.Same(r.Artifact, artifact)
 }
 
-// serves reports whether a release has pods.
-func (r *release) serves() bool {
-	return r != nil && slices.ContainsFunc(r.Objects, func(o *object) bool { return o.GetKind() != "Job" && pods(o) != nil })
+// hasWorkloads reports whether a release has pods other than those of Jobs.
+func (r *release) hasWorkloads() bool {
+	return r != nil && slices.ContainsFunc(r.Objects, func(o *object) bool { return o.GetKind() != "Job" && podSpecs(o) != nil })
 }

@@ -7,13 +7,13 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
-// servedTimeout bounds the calls that find and save whether an attempt served
-// traffic. They also run after a cancel, and delay the undo.
+// servedTimeout bounds the calls that determine and save whether an attempt served
+// traffic. They also run after a cancellation, and delay the rollback.
 const servedTimeout = 5 * time.Second
 
 // recordServed saves that the attempt has served or interrupted traffic.
-func (x *change) recordServed(ctx context.Context) {
-	a := x.attempt(x.request.Attempt)
+func (x *clusterDeployment) recordServed(ctx context.Context) {
+	a := x.findAttempt(x.request.Attempt)
 	if a.Served {
 		return
 	}
@@ -25,22 +25,22 @@ func (x *change) recordServed(ctx context.Context) {
 
 // reachedUsers reports whether an incomplete update of the live workloads has served
 // or interrupted traffic.
-func (x *change) reachedUsers(ctx context.Context, step arrangement) bool {
-	next, previous := x.Releases[step.Live], x.Releases[x.attempt(x.request.Attempt).Was.Live]
+func (x *clusterDeployment) reachedUsers(ctx context.Context, step releaseState) bool {
+	next, previous := x.Releases[step.Live], x.Releases[x.findAttempt(x.request.Attempt).Was.Live]
 	if next == nil {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), servedTimeout)
 	defer cancel()
 	for _, o := range next.Objects {
-		if !next.shows(o) || o.GetKind() == "Job" || o.GetKind() == "CronJob" {
+		if !next.isArtifactWorkload(o) || o.GetKind() == "Job" || o.GetKind() == "CronJob" {
 			continue
 		}
-		there, err := x.cluster.get(ctx, keyOf(o))
-		if err != nil || there == nil || there.GetAnnotations()[annotationRun] != x.request.Run {
+		existing, err := x.cluster.get(ctx, keyOf(o))
+		if err != nil || existing == nil || existing.GetAnnotations()[annotationRun] != x.request.Run {
 			continue
 		}
-		if affectsTraffic(there, previous.serves()) {
+		if affectsTraffic(existing, previous.hasWorkloads()) {
 			return true
 		}
 	}
@@ -50,25 +50,25 @@ func (x *change) reachedUsers(ctx context.Context, step arrangement) bool {
 // affectsTraffic reports whether the update of a workload has made a new pod
 // available, or has stopped old pods before their replacements were ready.
 func affectsTraffic(o *object, hadPods bool) bool {
-	_, available := counts(o)
+	_, available := replicaCounts(o)
 	if !hadPods {
 		return available > 0
 	}
-	if strategy, _, _ := unstructured.NestedString(o.Object, "spec", "strategy", "type"); strategy == recreate {
+	if strategy, _, _ := unstructured.NestedString(o.Object, "spec", "strategy", "type"); strategy == strategyRecreate {
 		return true
 	}
 	if o.GetKind() == "Pod" {
 		return true // its containers restart in place
 	}
-	if !isRollout(o) && number(o, "status", "observedGeneration") < o.GetGeneration() {
+	if !isRollout(o) && intField(o, "status", "observedGeneration") < o.GetGeneration() {
 		return false // the status describes the previous version
 	}
-	updated := number(o, "status", "updatedReplicas")
+	updated := intField(o, "status", "updatedReplicas")
 	switch o.GetKind() {
 	case "StatefulSet":
 		return updated > 0
 	case "DaemonSet":
-		return number(o, "status", "updatedNumberScheduled") > 0
+		return intField(o, "status", "updatedNumberScheduled") > 0
 	}
-	return available > number(o, "status", "replicas")-updated
+	return available > intField(o, "status", "replicas")-updated
 }

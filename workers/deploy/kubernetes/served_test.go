@@ -14,7 +14,7 @@ func TestAffectsTraffic(t *testing.T) {
 		"first recreate never ready": {kind: "Deployment", spec: "strategy: {type: Recreate}", status: "observedGeneration: 2, replicas: 2, updatedReplicas: 2", first: true},
 		"stateful set replaces pods": {kind: "StatefulSet", status: "observedGeneration: 2, replicas: 2, updatedReplicas: 1, availableReplicas: 1", want: true},
 	} {
-		objects, err := decode([]byte("apiVersion: apps/v1\nkind: " + c.kind + "\nmetadata: {name: shop, generation: 2}\nspec: {" + c.spec + "}\nstatus: {" + c.status + "}\n"))
+		objects, err := decodeObjects([]byte("apiVersion: apps/v1\nkind: " + c.kind + "\nmetadata: {name: shop, generation: 2}\nspec: {" + c.spec + "}\nstatus: {" + c.status + "}\n"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,30 +12,30 @@ import (
 
 // config is the "kubernetes" part of an environment's target.
 type config struct {
-	Context    string   `json:"context,omitempty"`    // of the kubeconfig
-	Contexts   []string `json:"contexts,omitempty"`   // several clusters, which take turns
-	Namespace  string   `json:"namespace,omitempty"`  // that of the context when empty
-	Repository string   `json:"repository,omitempty"` // with the manifests; without it they are on the worker's host or in the artifact
-	Commit     string   `json:"commit,omitempty"`     // with variables
-	Path       string   `json:"path,omitempty"`       // of a file or folder
-	Values     []string `json:"values,omitempty"`     // files for a Helm chart
+	Context    string   `json:"context,omitempty"`    // a kubeconfig context
+	Contexts   []string `json:"contexts,omitempty"`   // several clusters, deployed in order
+	Namespace  string   `json:"namespace,omitempty"`  // defaults to the context's namespace
+	Repository string   `json:"repository,omitempty"` // holds the manifests; if empty, they are on the worker's host or in the artifact
+	Commit     string   `json:"commit,omitempty"`     // may contain variables
+	Path       string   `json:"path,omitempty"`       // a manifest file or directory
+	Values     []string `json:"values,omitempty"`     // values files for a Helm chart
 	Release    string   `json:"release,omitempty"`    // the name of a Helm release
-	Image      string   `json:"image,omitempty"`      // in the manifests, where the artifact is to stand
-	URL        string   `json:"url,omitempty"`        // where the application answers
+	Image      string   `json:"image,omitempty"`      // the image in the manifests to replace with the artifact
+	URL        string   `json:"url,omitempty"`        // the application's URL
 	deploy.Settings
 }
 
 // defaultHealthTimeout is how long a rollout may make no progress.
 const defaultHealthTimeout = deploy.Span(5 * time.Minute)
 
-// read reads what r says of its target, and reports everything that is wrong. What
-// the task gives on top of it is in the settings.
-func read(r deploy.Request) (config, error) {
+// parseConfig decodes and validates the target of r, and reports all errors. The
+// returned settings include the task's overrides.
+func parseConfig(r deploy.Request) (config, error) {
 	var c config
 	err := deploy.Decode(r.Target, &c)
 	if err == nil {
 		c.Settings = deploy.Settings{HealthTimeout: defaultHealthTimeout, Bake: deploy.DefaultBake, Drain: deploy.DefaultDrain}.Over(c.Settings).Over(r.With)
-		err = errors.Join(c.problems()...)
+		err = errors.Join(c.validate()...)
 	}
 	if err != nil {
 		return c, driver.Invalid(r, "kubernetes", err)
@@ -43,7 +43,7 @@ func read(r deploy.Request) (config, error) {
 	return c, nil
 }
 
-func (c config) problems() (errs []error) {
+func (c config) validate() (errs []error) {
 	if c.Context != "" && c.Contexts != nil {
 		errs = append(errs, errors.New("context and contexts: give one of them"))
 	}
@@ -61,8 +61,8 @@ func (c config) problems() (errs []error) {
 	return errs
 }
 
-// clusters are the contexts, as the target names them.
-func (c config) clusters() []string {
+// contextNames returns the kubeconfig contexts as written in the target.
+func (c config) contextNames() []string {
 	if len(c.Contexts) > 0 {
 		return c.Contexts
 	}

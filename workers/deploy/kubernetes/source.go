@@ -24,53 +24,53 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// source reads the manifests of one deployment.
-type source struct {
+// manifestSource reads the manifests of one deployment.
+type manifestSource struct {
 	config
-	request deploy.Request
-	from    workers.Artifacts
-	to      deploy.Reporter
+	request   deploy.Request
+	artifacts workers.Artifacts
+	reporter  deploy.Reporter
 }
 
-func badManifests(format string, args ...any) error {
+func manifestErrorf(format string, args ...any) error {
 	return &deploy.Failure{Code: "invalid_manifests", Message: fmt.Sprintf(format, args...)}
 }
 
-// read gives the objects of the manifests, as they are written.
-func (s *source) read(ctx context.Context) ([]*object, error) {
-	path, err := s.fetch(ctx)
+// readObjects returns the unmodified objects of the manifests.
+func (s *manifestSource) readObjects(ctx context.Context) ([]*object, error) {
+	path, err := s.fetchManifests(ctx)
 	if err != nil {
 		return nil, err
 	}
-	text, err := s.render(ctx, path)
+	text, err := s.renderManifests(ctx, path)
 	if err != nil {
 		return nil, err
 	}
 	var objects []*object
 	for name, content := range text {
-		found, err := decode(content)
+		found, err := decodeObjects(content)
 		if err != nil {
-			return nil, badManifests("%s: %v", name, err)
+			return nil, manifestErrorf("%s: %v", name, err)
 		}
 		objects = append(objects, found...)
 	}
 	if len(objects) == 0 {
-		return nil, badManifests("there are no manifests in %s", s.shown())
+		return nil, manifestErrorf("there are no manifests in %s", s.displayPath())
 	}
-	slices.SortStableFunc(objects, func(a, b *object) int { return strings.Compare(keyOf(a).String(), keyOf(b).String()) }) // files have no order
+	slices.SortStableFunc(objects, func(a, b *object) int { return strings.Compare(keyOf(a).String(), keyOf(b).String()) }) // map iteration order is random
 	return objects, nil
 }
 
-// shown is the place of the manifests, for people.
-func (s *source) shown() string {
+// displayPath returns the location of the manifests, for messages.
+func (s *manifestSource) displayPath() string {
 	if s.Repository == "" && s.Path == "" {
 		return "the artifact"
 	}
 	return filepath.Join(".", s.Path)
 }
 
-// fetch gives the path of the manifests on this host.
-func (s *source) fetch(ctx context.Context) (string, error) {
+// fetchManifests makes the manifests available on this host and returns their path.
+func (s *manifestSource) fetchManifests(ctx context.Context) (string, error) {
 	dir := filepath.Join(s.request.Job.Dir, "manifests")
 	switch {
 	case s.Repository != "":
@@ -83,11 +83,11 @@ func (s *source) fetch(ctx context.Context) (string, error) {
 		if _, err := gitsrc.Clone(ctx, gitsrc.Request{Repository: s.Repository, Commit: commit, Dir: dir, Note: s.request.Job.Note}); err != nil {
 			return "", err
 		}
-		return s.inside(dir)
+		return s.resolveInside(dir)
 	case isImage(s.request.Artifact) && s.Path == "":
 		return "", driver.Invalid(s.request, "kubernetes", errors.New("say in path where the manifests of the image are, and in repository and commit if it is not on the worker's host"))
 	case isImage(s.request.Artifact) || filepath.IsAbs(s.Path):
-		return filepath.Abs(s.Path) // from where this process was started
+		return filepath.Abs(s.Path) // relative to the worker's working directory
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
@@ -97,38 +97,39 @@ func (s *source) fetch(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	err = errors.Join(s.from.Get(ctx, s.request.Artifact, f), f.Close())
+	err = errors.Join(s.artifacts.Get(ctx, s.request.Artifact, f), f.Close())
 	if err != nil {
 		return "", driver.ArtifactUnavailable(s.request.Artifact, err)
 	}
-	if !packed(file) {
+	if !isGzip(file) {
 		return file, nil
 	}
 	files := filepath.Join(dir, "files")
 	if err := os.Mkdir(files, 0o700); err != nil {
 		return "", err
 	}
-	if err := s.run(ctx, nil, "tar", "-xzf", file, "-C", files); err != nil {
+	if err := s.runTool(ctx, nil, "tar", "-xzf", file, "-C", files); err != nil {
 		return "", err
 	}
-	return s.inside(files)
+	return s.resolveInside(files)
 }
 
-// inside gives the path of the manifests below a folder, unless a link leads out of it.
-func (s *source) inside(dir string) (string, error) {
+// resolveInside returns the path of the manifests under dir. It fails if a symlink
+// leads outside dir.
+func (s *manifestSource) resolveInside(dir string) (string, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return "", err
 	}
 	defer root.Close()
 	if _, err := root.Stat(filepath.Join(".", s.Path)); err != nil {
-		return "", badManifests("there is no %s: %v", s.shown(), errors.Unwrap(err))
+		return "", manifestErrorf("there is no %s: %v", s.displayPath(), errors.Unwrap(err))
 	}
 	return filepath.Join(dir, s.Path), nil
 }
 
-// packed reports whether a file is a compressed archive.
-func packed(path string) bool {
+// isGzip reports whether a file is gzip-compressed.
+func isGzip(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
 		return false
@@ -139,11 +140,12 @@ func packed(path string) bool {
 	return err == nil && bytes.Equal(head, []byte{0x1f, 0x8b})
 }
 
-// render gives the text of the manifests by the name of what they come from.
-func (s *source) render(ctx context.Context, path string) (map[string][]byte, error) {
+// renderManifests returns the text of the manifests, keyed by the file or command
+// that produced it.
+func (s *manifestSource) renderManifests(ctx context.Context, path string) (map[string][]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
-		return nil, badManifests("there is no %s: %v", s.shown(), errors.Unwrap(err))
+		return nil, manifestErrorf("there is no %s: %v", s.displayPath(), errors.Unwrap(err))
 	}
 	has := func(names ...string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { _, err := os.Stat(filepath.Join(path, name)); return err == nil })
@@ -152,26 +154,26 @@ func (s *source) render(ctx context.Context, path string) (map[string][]byte, er
 	switch {
 	case !info.IsDir():
 		text, err := os.ReadFile(path)
-		return map[string][]byte{s.shown(): text}, err
+		return map[string][]byte{s.displayPath(): text}, err
 	case has("kustomization.yaml", "kustomization.yml", "Kustomization"):
-		err := s.run(ctx, &out, "kustomize", "build", path)
+		err := s.runTool(ctx, &out, "kustomize", "build", path)
 		if _, missing := errors.AsType[*proc.StartError](err); missing {
-			err = s.run(ctx, &out, "kubectl", "kustomize", path)
+			err = s.runTool(ctx, &out, "kubectl", "kustomize", path)
 		}
-		return map[string][]byte{"kustomize build " + s.shown(): out.Bytes()}, err
+		return map[string][]byte{"kustomize build " + s.displayPath(): out.Bytes()}, err
 	case has("Chart.yaml"):
-		args, err := s.helm(path)
+		args, err := s.helmCommand(path)
 		if err == nil {
-			err = s.run(ctx, &out, args...)
+			err = s.runTool(ctx, &out, args...)
 		}
-		return map[string][]byte{"helm template " + s.shown(): out.Bytes()}, err
+		return map[string][]byte{"helm template " + s.displayPath(): out.Bytes()}, err
 	}
-	return folder(path)
+	return readManifestDir(path)
 }
 
-// folder reads the files that kubectl apply would take.
-func folder(path string) (map[string][]byte, error) {
-	root, err := os.OpenRoot(path) // no link leads out of it
+// readManifestDir reads the files in a directory that kubectl apply would read.
+func readManifestDir(path string) (map[string][]byte, error) {
+	root, err := os.OpenRoot(path) // keeps symlinks from escaping the directory
 	if err != nil {
 		return nil, err
 	}
@@ -186,9 +188,9 @@ func folder(path string) (map[string][]byte, error) {
 	return text, err
 }
 
-// helm is the command that renders a chart. The environment's configuration comes
-// over its values.
-func (s *source) helm(path string) ([]string, error) {
+// helmCommand returns the command that renders a chart. The environment's
+// configuration overrides the chart's values.
+func (s *manifestSource) helmCommand(path string) ([]string, error) {
 	name := s.Release
 	if name == "" {
 		text, err := os.ReadFile(filepath.Join(path, "Chart.yaml"))
@@ -197,7 +199,7 @@ func (s *source) helm(path string) ([]string, error) {
 		}
 		var chart struct{ Name string }
 		if err := yaml.Unmarshal(text, &chart); err != nil {
-			return nil, badManifests("Chart.yaml: %v", err)
+			return nil, manifestErrorf("Chart.yaml: %v", err)
 		}
 		name = chart.Name
 	}
@@ -222,22 +224,23 @@ func (s *source) helm(path string) ([]string, error) {
 	return args, nil
 }
 
-// run runs a tool of this host. What is missing is a *proc.StartError.
-func (s *source) run(ctx context.Context, out io.Writer, args ...string) error {
+// runTool runs a local program. It returns a *proc.StartError if the program is
+// missing.
+func (s *manifestSource) runTool(ctx context.Context, out io.Writer, args ...string) error {
 	env, err := proc.EnvIn(s.request.Job.Dir)
 	if err != nil {
 		return err
 	}
-	var said proc.Tail
-	err = proc.Run(ctx, proc.Command{Args: args, Dir: s.request.Job.Dir, Env: env, Stdout: out, Stderr: &said})
+	var stderr proc.Tail
+	err = proc.Run(ctx, proc.Command{Args: args, Dir: s.request.Job.Dir, Env: env, Stdout: out, Stderr: &stderr})
 	if _, failed := errors.AsType[*proc.ExitError](err); failed {
-		return badManifests("%s %s: %v: %s", args[0], args[1], err, said.Lines(5))
+		return manifestErrorf("%s %s: %v: %s", args[0], args[1], err, stderr.Lines(5))
 	}
 	return err
 }
 
-// decode reads the documents of a YAML or JSON file.
-func decode(text []byte) ([]*object, error) {
+// decodeObjects parses the documents of a YAML or JSON file.
+func decodeObjects(text []byte) ([]*object, error) {
 	var objects []*object
 	for d := yaml.NewYAMLOrJSONDecoder(bytes.NewReader(text), 4096); ; {
 		var raw runtime.RawExtension

@@ -24,31 +24,31 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/local"
 )
 
-// Labels that docker compose gives to what it makes.
+// Labels that docker compose sets on the resources it creates.
 const (
 	labelProject = "com.docker.compose.project"
 	labelService = "com.docker.compose.service"
 )
 
-// stack is an environment whose containers docker compose makes. It has no
-// supervisor: the worker carries out the deployment, and labels on the Docker host
-// tell the next one what became of it.
-type stack struct{ *site }
+// composeStack is an environment whose containers are managed by docker compose. It
+// has no supervisor: the worker performs the deployment, and labels on the Docker
+// host record the outcome for the next worker.
+type composeStack struct{ *dockerHost }
 
-// project is the name of the stack for docker compose, which allows no dots.
-func (s *stack) project() string { return strings.ReplaceAll(s.name(), ".", "") }
+// projectName returns the stack's Compose project name, which cannot contain dots.
+func (s *composeStack) projectName() string { return strings.ReplaceAll(s.resourceName(), ".", "") }
 
-func (s *site) connect(ctx context.Context) error {
+func (s *dockerHost) connect(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.open(ctx); err != nil {
+	if err := s.connectLocked(ctx); err != nil {
 		return driver.Unavailable(err)
 	}
 	return nil
 }
 
 // Deploy implements deploy.Driver.
-func (s *stack) Deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
+func (s *composeStack) Deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
 	began := time.Now()
 	if why, hint := targets.Strategy("docker", map[string]any{"compose": s.config.Compose}, r.Strategy); r.Undo == "" && why != "" {
 		return driver.Untouched(ctx, &deploy.Failure{Code: "invalid_strategy", Message: fmt.Sprintf("environment %q: %s; %s", r.Environment, why, hint)})
@@ -56,19 +56,19 @@ func (s *stack) Deploy(ctx context.Context, r deploy.Request, from workers.Artif
 	if err := s.connect(ctx); err != nil {
 		return driver.Untouched(ctx, err)
 	}
-	marks, err := s.marks(ctx)
+	marks, err := s.listAttempts(ctx)
 	if err != nil {
 		return driver.Untouched(ctx, err)
 	}
 	if len(marks) > 0 && r.Fence.Before(marks[len(marks)-1].fence) {
 		return driver.Untouched(ctx, driver.Stale(r))
 	}
-	if slices.ContainsFunc(marks, func(m mark) bool { return m.attempt == r.Attempt }) {
+	if slices.ContainsFunc(marks, func(m attemptRecord) bool { return m.attempt == r.Attempt }) {
 		return s.Settle(ctx, r, to)
 	}
-	c := &change{stack: s, request: r, from: from, to: to}
-	if c.was, err = s.deployed(ctx); err == nil {
-		c.held, err = c.findKept(ctx)
+	c := &stackDeployment{composeStack: s, request: r, artifacts: from, reporter: to}
+	if c.previous, err = s.liveServices(ctx); err == nil {
+		c.kept, err = c.findKeptServices(ctx)
 	}
 	if err == nil {
 		err = c.planServices()
@@ -76,35 +76,35 @@ func (s *stack) Deploy(ctx context.Context, r deploy.Request, from workers.Artif
 	if err != nil {
 		return driver.Untouched(ctx, err)
 	}
-	if err := s.alien(ctx); err != nil && !r.Removes() {
+	if err := s.checkTargetUnchanged(ctx); err != nil && !r.Removes() {
 		return driver.Untouched(ctx, err)
 	}
-	if err := s.put(ctx, c.mark); errors.Is(err, errStale) {
+	if err := s.saveAttempt(ctx, c.record); errors.Is(err, errStale) {
 		return driver.Untouched(ctx, driver.Stale(r))
 	} else if err != nil {
 		return driver.Untouched(ctx, err)
 	}
-	result := c.run(ctx)
+	result := c.execute(ctx)
 	if result.Outcome != events.Succeeded {
 		return result
 	}
 	ctx = context.WithoutCancel(ctx)
-	containers, err := s.service(ctx)
-	result.Outputs["instances"], result.Outputs["url"], result.Outputs["durationMs"] = len(containers), s.published(containers), time.Since(began).Milliseconds()
-	inUse, keep := slices.AppendSeq(slices.Collect(maps.Values(c.was.version())), maps.Values(c.want.version())), keepImages
+	containers, err := s.deployedContainers(ctx)
+	result.Outputs["instances"], result.Outputs["url"], result.Outputs["durationMs"] = len(containers), s.serviceURL(containers), time.Since(began).Milliseconds()
+	inUse, keep := slices.AppendSeq(slices.Collect(maps.Values(c.previous.version())), maps.Values(c.desired.version())), retainedImages
 	if r.Action == deploy.ActionRemove {
 		inUse, keep = nil, 0
 	}
-	if err := errors.Join(err, s.forget(ctx, s.engine, inUse, keep)); err != nil {
+	if err := errors.Join(err, s.pruneImages(ctx, s.engine, inUse, keep)); err != nil {
 		to.Note("images stay on the Docker host: " + err.Error())
 	}
 	return result
 }
 
-// alien returns an error if the environment has something that its target no longer
-// describes, and that this one could not bring back.
-func (s *stack) alien(ctx context.Context) error {
-	single, err := s.engine.ContainerList(ctx, client.ContainerListOptions{Filters: s.filter(roleInstance)})
+// checkTargetUnchanged returns an error if the environment has containers that its
+// target no longer describes, which a rollback could not restore.
+func (s *composeStack) checkTargetUnchanged(ctx context.Context) error {
+	single, err := s.engine.ContainerList(ctx, client.ContainerListOptions{Filters: s.roleFilter(roleInstance)})
 	if err != nil {
 		return err
 	}
@@ -112,9 +112,9 @@ func (s *stack) alien(ctx context.Context) error {
 	if len(single.Items) > 0 {
 		before = "without compose"
 	}
-	containers, err := s.service(ctx)
+	containers, err := s.deployedContainers(ctx)
 	for _, x := range containers {
-		if name := x.Config.Labels[labelService]; !s.config.deploys(name) {
+		if name := x.Config.Labels[labelService]; !s.config.deploysService(name) {
 			before = "as service " + name
 		}
 	}
@@ -124,34 +124,35 @@ func (s *stack) alien(ctx context.Context) error {
 	return &deploy.Failure{Code: "invalid_target", Message: fmt.Sprintf("environment %[1]s was deployed %[2]s; give it that target again, run penstock environments remove %[1]s, and then change the target", s.environment, before)}
 }
 
-// settings are those that mean something for a stack.
-func (s *stack) settings(r deploy.Request) deploy.Settings {
+// effectiveSettings returns the stack's settings, with defaults and the request's
+// overrides applied.
+func (s *composeStack) effectiveSettings(r deploy.Request) deploy.Settings {
 	return deploy.Settings{HealthTimeout: composeHealthTimeout, Bake: deploy.DefaultBake}.Over(s.config.Settings).Over(r.With)
 }
 
-// Settle implements deploy.Driver: it looks at what runs, and changes nothing.
-func (s *stack) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter) events.Result {
+// Settle implements deploy.Driver. It inspects the containers without changing them.
+func (s *composeStack) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter) events.Result {
 	if err := s.connect(ctx); err != nil {
 		return driver.Unknown(ctx, "target_unavailable", err.Error())
 	}
-	marks, err := s.marks(ctx)
+	marks, err := s.listAttempts(ctx)
 	if err != nil {
 		return driver.Unknown(ctx, "target_unavailable", err.Error())
 	}
-	m := mark{attempt: r.Attempt, does: doesNone}
+	m := attemptRecord{attempt: r.Attempt, operation: operationNone}
 	for _, known := range marks {
 		if known.attempt == r.Attempt {
 			m = known
 		}
 	}
-	if n := len(marks); n == 0 || marks[n-1].fence.Before(r.Fence) { // from now on the lost worker is refused
+	if n := len(marks); n == 0 || marks[n-1].fence.Before(r.Fence) { // fence off the lost worker
 		m.fence = r.Fence
-		if err := s.put(ctx, m); err != nil {
+		if err := s.saveAttempt(ctx, m); err != nil {
 			return driver.Unknown(ctx, "target_unavailable", err.Error())
 		}
 	}
-	containers, err := s.service(ctx)
-	all, allErr := s.containers(ctx)
+	containers, err := s.deployedContainers(ctx)
+	all, allErr := s.allContainers(ctx)
 	if err := errors.Join(err, allErr); err != nil {
 		return driver.Unknown(ctx, "target_unavailable", err.Error())
 	}
@@ -164,24 +165,24 @@ func (s *stack) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter
 			running++
 		}
 	}
-	n, served := len(containers), m.served(containers)
-	complete, unchanged := m.progress(containers)
-	done := events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": "", "previous": m.previous, "instances": n, "url": s.published(containers), "durationMs": 0}}
+	n, served := len(containers), m.affectedTraffic(containers)
+	complete, unchanged := m.checkProgress(containers)
+	done := events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": "", "previous": m.previous, "instances": n, "url": s.serviceURL(containers), "durationMs": 0}}
 	switch {
-	case m.does == doesNone:
+	case m.operation == operationNone:
 		return driver.Untouched(ctx, &deploy.Failure{Code: "not_started", Message: "the attempt never reached the Docker host", Retryable: true})
-	case m.does == doesRemove && len(all) == 0:
+	case m.operation == operationRemove && len(all) == 0:
 		return done
 	case unchanged && (n > 0 || len(all) == 0):
 		return driver.WithServed(driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and what was there before runs", Retryable: true}), served)
-	case m.does == doesBring && complete:
-		c, attempts := &change{stack: s, request: r, to: to}, map[string]string{}
-		for service, deployed := range servicesOf(containers) {
+	case m.operation == operationDeploy && complete:
+		c, attempts := &stackDeployment{composeStack: s, request: r, reporter: to}, map[string]string{}
+		for service, deployed := range servicesFromContainers(containers) {
 			if deployed.labels[labelAttempt] == r.Attempt {
 				attempts[service] = r.Attempt
 			}
 		}
-		if err = c.wait(ctx, attempts, s.settings(r)); err == nil {
+		if err = c.waitHealthy(ctx, attempts, s.effectiveSettings(r)); err == nil {
 			done.Outputs["artifact"] = m.artifact
 			return done
 		}
@@ -191,9 +192,10 @@ func (s *stack) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter
 		n, running, own, m.artifact, cmp.Or(m.previous, "nothing"))), served)
 }
 
-// containers are those of the whole stack, the service's first.
-func (s *stack) containers(ctx context.Context) ([]container.InspectResponse, error) {
-	list, err := s.engine.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: client.Filters{}.Add("label", labelProject+"="+s.project())})
+// allContainers returns all containers of the stack, those of deployed services
+// first.
+func (s *composeStack) allContainers(ctx context.Context) ([]container.InspectResponse, error) {
+	list, err := s.engine.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: client.Filters{}.Add("label", labelProject+"="+s.projectName())})
 	if err != nil {
 		return nil, err
 	}
@@ -206,7 +208,7 @@ func (s *stack) containers(ctx context.Context) ([]container.InspectResponse, er
 		if err != nil {
 			return nil, err
 		}
-		if s.ours(found.Container) {
+		if s.isDeployed(found.Container) {
 			all = slices.Insert(all, 0, found.Container)
 		} else {
 			all = append(all, found.Container)
@@ -215,20 +217,22 @@ func (s *stack) containers(ctx context.Context) ([]container.InspectResponse, er
 	return all, nil
 }
 
-// ours reports whether a container is one of a deployed service.
-func (s *stack) ours(x container.InspectResponse) bool {
+// isDeployed reports whether a container belongs to a service that this installation
+// deployed.
+func (s *composeStack) isDeployed(x container.InspectResponse) bool {
 	return x.Config.Labels[labelRole] == roleStack && x.Config.Labels[labelInstallation] == s.installation
 }
 
-// service are the containers of the deployed services.
-func (s *stack) service(ctx context.Context) ([]container.InspectResponse, error) {
-	all, err := s.containers(ctx)
-	return slices.DeleteFunc(all, func(x container.InspectResponse) bool { return !s.ours(x) }), err
+// deployedContainers returns the containers of the deployed services.
+func (s *composeStack) deployedContainers(ctx context.Context) ([]container.InspectResponse, error) {
+	all, err := s.allContainers(ctx)
+	return slices.DeleteFunc(all, func(x container.InspectResponse) bool { return !s.isDeployed(x) }), err
 }
 
-// down takes the stack away, also when its file is gone. Volumes stay.
-func (s *stack) down(ctx context.Context) error {
-	all, err := s.containers(ctx)
+// tearDown removes the stack's containers and networks, even if its Compose file is
+// gone. It keeps the volumes.
+func (s *composeStack) tearDown(ctx context.Context) error {
+	all, err := s.allContainers(ctx)
 	if err != nil {
 		return err
 	}
@@ -237,7 +241,7 @@ func (s *stack) down(ctx context.Context) error {
 			return err
 		}
 	}
-	networks, err := s.engine.NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("label", labelProject+"="+s.project())})
+	networks, err := s.engine.NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("label", labelProject+"="+s.projectName())})
 	if err != nil {
 		return err
 	}
@@ -249,9 +253,9 @@ func (s *stack) down(ctx context.Context) error {
 	return nil
 }
 
-// published is where the service answers: at the lowest port of it that the file
-// publishes, if there is one. Of several services, the first by name with a port counts.
-func (s *stack) published(containers []container.InspectResponse) string {
+// serviceURL returns the URL of the lowest port that the service publishes, or "".
+// With several services, it uses the first by name that publishes a port.
+func (s *composeStack) serviceURL(containers []container.InspectResponse) string {
 	containers = slices.SortedStableFunc(slices.Values(containers), func(a, b container.InspectResponse) int {
 		return strings.Compare(a.Config.Labels[labelService], b.Config.Labels[labelService])
 	})
@@ -261,7 +265,7 @@ func (s *stack) published(containers []container.InspectResponse) string {
 			if len(ports[port]) == 0 {
 				continue
 			}
-			b, at := ports[port][0], s.endpoint.name()
+			b, at := ports[port][0], s.endpoint.hostname()
 			if at == loopback && b.HostIP.IsValid() && !b.HostIP.IsUnspecified() {
 				at = b.HostIP.String()
 			}
@@ -271,16 +275,16 @@ func (s *stack) published(containers []container.InspectResponse) string {
 	return ""
 }
 
-// Status tells what runs of the service.
-func (s *stack) Status(ctx context.Context, r deploy.Request) (local.State, error) {
+// Status returns the state of the deployed services.
+func (s *composeStack) Status(ctx context.Context, r deploy.Request) (local.State, error) {
 	state := local.State{Environment: r.Environment}
 	if err := s.connect(ctx); err != nil {
 		return state, err
 	}
-	containers, err := s.service(ctx)
+	containers, err := s.deployedContainers(ctx)
 	group := local.GroupStatus{Weight: 100}
-	if labels := servicesOf(containers).newest(); labels != nil {
-		state.Live = &local.Live{Artifact: markOf(labels).artifact, Run: labels[labelRun], Attempt: labels[labelAttempt]}
+	if labels := servicesFromContainers(containers).newestLabels(); labels != nil {
+		state.Live = &local.Live{Artifact: recordFromLabels(labels).artifact, Run: labels[labelRun], Attempt: labels[labelAttempt]}
 	}
 	for _, x := range containers {
 		group.Instances = append(group.Instances, local.InstanceStatus{Name: x.Name, Running: x.State.Running, Idle: x.State.Health != nil && x.State.Health.Status == container.Unhealthy})
@@ -292,16 +296,16 @@ func (s *stack) Status(ctx context.Context, r deploy.Request) (local.State, erro
 var errNoRouter = errors.New("the environment is a stack of docker compose, which has no router that counts; use another provider of metrics, and docker logs for what it prints")
 
 // Watch implements deploy.Watcher.
-func (s *stack) Watch(context.Context, deploy.Request, time.Duration) (deploy.Seen, error) {
+func (s *composeStack) Watch(context.Context, deploy.Request, time.Duration) (deploy.Seen, error) {
 	return deploy.Seen{}, errNoRouter
 }
 
 // Match implements deploy.Reader.
-func (s *stack) Match(context.Context, deploy.Request, string, time.Duration) (deploy.Matches, error) {
+func (s *composeStack) Match(context.Context, deploy.Request, string, time.Duration) (deploy.Matches, error) {
 	return deploy.Matches{}, errNoRouter
 }
 
-// Output gives nothing: it would have the secrets in it.
-func (s *stack) Output(context.Context, deploy.Request, string) (events.DeployedOutput, error) {
+// Output always fails, because a stack's logs could contain unmasked secrets.
+func (s *composeStack) Output(context.Context, deploy.Request, string) (events.DeployedOutput, error) {
 	return events.DeployedOutput{}, errNoRouter
 }

@@ -10,55 +10,55 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-func TestStackWithNamedArtifacts(t *testing.T) {
-	long(t)
+func TestCompose_NamedArtifacts(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
-	engine(t)
-	d := installation(t)
-	v1, v2, bad := program(t, d, "conform", "v1", "ok"), program(t, d, "conform", "v2", "ok"), program(t, d, "dial", "/nowhere")
-	target := composed(t, d, "placeholder")
+	requireDocker(t)
+	d := newTestDriver(t)
+	v1, v2, bad := buildTestImage(t, d, "conform", "v1", "ok"), buildTestImage(t, d, "conform", "v2", "ok"), buildTestImage(t, d, "dial", "/nowhere")
+	target := newComposeTarget(t, d, "placeholder")
 	target["services"] = map[string]any{"web": "shop", "worker": "neighbour"}
 	delete(target, "service")
-	if text, err := os.ReadFile(target["compose"].(string)); err == nil { // no registry may be asked for a placeholder
-		write(t, strings.NewReplacer("image: placeholder", "image: 127.0.0.1:1/none", "image: shop", "image: 127.0.0.1:1/none").Replace(string(text)), target["compose"].(string))
+	if text, err := os.ReadFile(target["compose"].(string)); err == nil { // the placeholder must never be pulled from a real registry
+		writeFile(t, strings.NewReplacer("image: placeholder", "image: 127.0.0.1:1/none", "image: shop", "image: 127.0.0.1:1/none").Replace(string(text)), target["compose"].(string))
 	}
-	s := stackOf(t, d, target)
+	s := openStack(t, d, target)
 	var grant int64
 	request := func(worker string) deploy.Request { // the task's artifact never changes
 		grant++
-		r := stackRequest(grant, v1, target)
+		r := newStackRequest(grant, v1, target)
 		r.Run, r.Artifacts = fmt.Sprint("r-", grant), map[string]string{"web": v1}
 		if worker != "" {
 			r.Artifacts["worker"] = worker
 		}
 		return r
 	}
-	run := func(r deploy.Request) events.Result { return d.Deploy(t.Context(), r, nil, quiet{t}) }
+	run := func(r deploy.Request) events.Result { return d.Deploy(t.Context(), r, nil, testReporter{t}) }
 	settle := func(r deploy.Request) events.Result {
 		r.Fence.Version++
-		return d.Settle(t.Context(), r, quiet{t})
+		return d.Settle(t.Context(), r, testReporter{t})
 	}
-	live := func() services {
-		all, err := s.deployed(t.Context())
+	live := func() serviceSet {
+		all, err := s.liveServices(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		return all
 	}
-	must(t, run(request("")))
-	web := live()["shop"].container
+	requireSuccess(t, run(request("")))
+	web := live()["shop"].containerID
 	wantWorker := func(artifact string) {
 		t.Helper()
-		if now := live(); now["neighbour"].artifact != artifact || now["shop"].container != web {
+		if now := live(); now["neighbour"].artifact != artifact || now["shop"].containerID != web {
 			t.Fatalf("want the worker %q and the container %s: %+v", artifact, web, now)
 		}
 	}
-	must(t, run(request(v1)))
+	requireSuccess(t, run(request(v1)))
 	r := request(v2)
-	must(t, run(r))
-	must(t, settle(r))
+	requireSuccess(t, run(r))
+	requireSuccess(t, settle(r))
 	wantWorker(v2)
-	if info, ok := d.look(t.Context(), d.places()[0]); !ok || info.Artifact != v1 || info.Named("web") != v1 || info.Named("worker") != v2 || info.Healthy != 2 {
+	if info, ok := d.queryStatus(t.Context(), d.trackedEnvironments()[0]); !ok || info.Artifact != v1 || info.Named("web") != v1 || info.Named("worker") != v2 || info.Healthy != 2 {
 		t.Errorf("%+v", info)
 	}
 
@@ -80,13 +80,13 @@ func TestStackWithNamedArtifacts(t *testing.T) {
 	for _, earlier := range []string{v1, ""} {
 		r = request(earlier)
 		r.Undo = v1
-		must(t, run(r))
-		must(t, settle(r))
+		requireSuccess(t, run(r))
+		requireSuccess(t, settle(r))
 		wantWorker(earlier)
 	}
 	r = request("")
 	r.Redeploy = events.KindRestart
-	if must(t, run(r)); live()["shop"].container == web {
+	if requireSuccess(t, run(r)); live()["shop"].containerID == web {
 		t.Error("a restart kept the container")
 	}
 }
