@@ -96,7 +96,7 @@ func (s *composeStack) Deploy(ctx context.Context, r deploy.Request, from worker
 		inUse, keep = nil, 0
 	}
 	if err := errors.Join(err, s.pruneImages(ctx, s.engine, inUse, keep)); err != nil {
-		to.Note("images stay on the Docker host: " + err.Error())
+		to.Note("cannot remove old images from the Docker host: " + err.Error())
 	}
 	return result
 }
@@ -121,7 +121,7 @@ func (s *composeStack) checkTargetUnchanged(ctx context.Context) error {
 	if err != nil || before == "" {
 		return err
 	}
-	return &deploy.Failure{Code: "invalid_target", Message: fmt.Sprintf("environment %[1]s was deployed %[2]s; give it that target again, run penstock environments remove %[1]s, and then change the target", s.environment, before)}
+	return &deploy.Failure{Code: "invalid_target", Message: fmt.Sprintf("environment %[1]s was deployed %[2]s; restore that target, run penstock environments remove %[1]s, and then change the target", s.environment, before)}
 }
 
 // effectiveSettings returns the stack's settings, with defaults and the request's
@@ -174,7 +174,7 @@ func (s *composeStack) Settle(ctx context.Context, r deploy.Request, to deploy.R
 	case m.operation == operationRemove && len(all) == 0:
 		return done
 	case unchanged && (n > 0 || len(all) == 0):
-		return driver.WithServed(driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and what was there before runs", Retryable: true}), served)
+		return driver.WithServed(driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "the worker was lost; the previous version is still running", Retryable: true}), served)
 	case m.operation == operationDeploy && complete:
 		c, attempts := &stackDeployment{composeStack: s, request: r, reporter: to}, map[string]string{}
 		for service, deployed := range servicesFromContainers(containers) {
@@ -186,10 +186,10 @@ func (s *composeStack) Settle(ctx context.Context, r deploy.Request, to deploy.R
 			done.Outputs["artifact"] = m.artifact
 			return done
 		}
-		return driver.WithServed(driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost, and %s is there but not healthy: %v; before it there was %s; free the environment, then deploy one of them", m.artifact, err, cmp.Or(m.previous, "nothing"))), served)
+		return driver.WithServed(driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost, and %s is deployed but not healthy: %v; the previous version was %s; unlock the environment, then deploy one of the two", m.artifact, err, cmp.Or(m.previous, "none"))), served)
 	}
-	return driver.WithServed(driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost in the middle: of %d deployed containers %d run, and %d have %s; before it there was %s; free the environment, then deploy one of them, or remove it",
-		n, running, own, m.artifact, cmp.Or(m.previous, "nothing"))), served)
+	return driver.WithServed(driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost mid-deployment: of %d deployed containers, %d are running and %d have %s; the previous version was %s; unlock the environment, then deploy one of the two or remove the environment",
+		n, running, own, m.artifact, cmp.Or(m.previous, "none"))), served)
 }
 
 // allContainers returns all containers of the stack, those of deployed services
@@ -293,7 +293,7 @@ func (s *composeStack) Status(ctx context.Context, r deploy.Request) (local.Stat
 	return state, err
 }
 
-var errNoRouter = errors.New("the environment is a stack of docker compose, which has no router that counts; use another provider of metrics, and docker logs for what it prints")
+var errNoRouter = errors.New("a Docker Compose environment has no router to collect metrics; use another metrics provider, and docker logs to read its logs")
 
 // Watch implements deploy.Watcher.
 func (s *composeStack) Watch(context.Context, deploy.Request, time.Duration) (deploy.Seen, error) {

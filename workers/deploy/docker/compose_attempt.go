@@ -71,7 +71,7 @@ func recordFromLabels(labels map[string]string) attemptRecord {
 }
 
 // errStale means that a newer attempt has reached the environment.
-var errStale = errors.New("a later deployment has come to the environment")
+var errStale = errors.New("superseded by a newer deployment to the environment")
 
 // listAttempts returns the environment's attempt records, oldest first.
 func (s *composeStack) listAttempts(ctx context.Context) ([]attemptRecord, error) {

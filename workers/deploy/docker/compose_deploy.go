@@ -53,10 +53,10 @@ func (c *stackDeployment) execute(ctx context.Context) events.Result {
 	switch {
 	case r.Undo == "", r.Removes() && len(c.previous) == 0: // there may be other services
 	case !r.Removes() && len(p.Replaces)+len(p.Drops) == 0:
-		c.reporter.Note("nothing is to be undone: what it brings back is live")
+		c.reporter.Note("nothing to roll back: the previous version is already live")
 		return done
 	case c.previous.withoutArtifacts(r.Keep).findByArtifact(r.Undo) == "":
-		return driver.Untouched(ctx, &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s is live instead of %s, which should be rolled back; a person must decide", c.previous.version(), events.ShortArtifact(r.Undo))})
+		return driver.Untouched(ctx, &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s is live instead of %s, which was to be rolled back; check the environment and resolve this manually", c.previous.version(), events.ShortArtifact(r.Undo))})
 	}
 	if r.Removes() {
 		return c.removeStack(ctx, done)
@@ -93,7 +93,7 @@ func (c *stackDeployment) removeStack(ctx context.Context, done events.Result) e
 	case len(c.previous) == 0:
 		return driver.Untouched(ctx, err)
 	}
-	return driver.WithServed(driver.Unknown(ctx, "undo_failed", fmt.Sprintf("%v; parts of the stack are gone; check the environment before the next deployment", err)), true)
+	return driver.WithServed(driver.Unknown(ctx, "undo_failed", fmt.Sprintf("%v; the stack was partly removed; check the environment before the next deployment", err)), true)
 }
 
 // restorePrevious restores the services that ran before the attempt.
@@ -113,7 +113,7 @@ func (c *stackDeployment) restorePrevious(ctx context.Context) error {
 func (c *stackDeployment) validateAndPull(ctx context.Context) error {
 	for name := range c.request.Secrets {
 		if _, ok := c.request.Values[name]; !ok {
-			return &deploy.Failure{Code: "secret_unavailable", Message: fmt.Sprintf("the secret %s could not be read, and the stack may need it", name), Retryable: true}
+			return &deploy.Failure{Code: "secret_unavailable", Message: fmt.Sprintf("cannot read secret %s, which the stack may need", name), Retryable: true}
 		}
 	}
 	if err := c.findComposeCommand(ctx); err != nil {
@@ -126,7 +126,7 @@ func (c *stackDeployment) validateAndPull(ctx context.Context) error {
 	c.fileServices = strings.Fields(out.String())
 	for _, service := range slices.Sorted(maps.Keys(c.desired)) {
 		if !slices.Contains(c.fileServices, service) {
-			return &deploy.Failure{Code: "invalid_target", Message: fmt.Sprintf("%s has no service %q; it has: %s", c.config.Compose, service, strings.Join(c.fileServices, ", "))}
+			return &deploy.Failure{Code: "invalid_target", Message: fmt.Sprintf("%s has no service %q; available services: %s", c.config.Compose, service, strings.Join(c.fileServices, ", "))}
 		}
 	}
 	for _, service := range c.record.plan.Replaces {
@@ -152,7 +152,7 @@ func (c *stackDeployment) validateAndPull(ctx context.Context) error {
 func (c *stackDeployment) findComposeCommand(ctx context.Context) error {
 	dir := filepath.Dir(c.config.Compose)
 	if _, err := os.Stat(dir); err != nil {
-		return &deploy.Failure{Code: "invalid_target", Message: "the worker does not find the file of the stack: " + err.Error()}
+		return &deploy.Failure{Code: "invalid_target", Message: "cannot find the Compose file on the worker: " + err.Error()}
 	}
 	c.composeCommand = []string{"docker", "compose"}
 	if proc.Run(ctx, proc.Command{Args: append(c.composeCommand, "version"), Dir: dir, Env: proc.Env("DOCKER_CONFIG")}) == nil {
@@ -160,7 +160,7 @@ func (c *stackDeployment) findComposeCommand(ctx context.Context) error {
 	}
 	c.composeCommand = []string{"docker-compose"}
 	if _, err := exec.LookPath(c.composeCommand[0]); err != nil {
-		return &deploy.Failure{Code: "no_compose", Message: "this worker has neither docker compose nor docker-compose; install the package docker-compose-plugin or docker-compose there"}
+		return &deploy.Failure{Code: "no_compose", Message: "Docker Compose not found on this worker; install the docker-compose-plugin or docker-compose package"}
 	}
 	return nil
 }
@@ -256,7 +256,7 @@ func (c *stackDeployment) composeUp(ctx context.Context, request deploy.Request,
 	if len(started) < len(c.fileServices) {
 		args = slices.Concat(args, []string{"--no-deps"}, started)
 	}
-	c.reporter.Progress("docker compose brings " + want.version().String())
+	c.reporter.Progress("running docker compose up for " + want.version().String())
 	return c.runCompose(ctx, request, nil, args...)
 }
 
@@ -302,15 +302,15 @@ func (c *stackDeployment) waitHealthy(ctx context.Context, attempts map[string]s
 			case x.Config.Labels[labelAttempt] != attempt:
 				return false, errStale
 			case !x.State.Running || x.RestartCount > 0:
-				return false, c.unhealthyError(ctx, x, fmt.Sprintf("ended with exit status %d", x.State.ExitCode))
+				return false, c.unhealthyError(ctx, x, fmt.Sprintf("exited with status %d", x.State.ExitCode))
 			case health == container.Unhealthy:
-				return false, c.unhealthyError(ctx, x, "is unhealthy, as its health check says")
+				return false, c.unhealthyError(ctx, x, "failed its health check")
 			case health == container.Starting, health != container.Healthy && time.Since(began) < time.Duration(set.Bake):
 				waiting = service
 			}
 		}
 		if waiting != "" && time.Since(began) > time.Duration(set.HealthTimeout) {
-			return false, &deploy.Failure{Code: "never_healthy", Message: fmt.Sprintf("service %s was not healthy within %s", waiting, set.HealthTimeout), Retryable: true}
+			return false, &deploy.Failure{Code: "never_healthy", Message: fmt.Sprintf("service %s did not become healthy within %s", waiting, set.HealthTimeout), Retryable: true}
 		}
 		return waiting == "", nil
 	})

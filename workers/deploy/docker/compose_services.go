@@ -103,14 +103,14 @@ func (c config) deploysService(service string) bool {
 func (c config) requestedServices(r deploy.Request) (serviceSet, error) {
 	if len(r.Artifacts) == 0 || len(c.Services) == 0 {
 		if c.Service == "" {
-			return nil, driver.Invalid(r, "docker", errors.New("the artifact has no name, so it needs service in the target; add that, or deploy with artifacts"))
+			return nil, driver.Invalid(r, "docker", errors.New("service is required for an unnamed artifact; add it to the target, or deploy with artifacts"))
 		}
 		return serviceSet{c.Service: {artifact: r.Artifact}}, nil
 	}
 	all := serviceSet{}
 	for name, artifact := range r.Artifacts {
 		if c.Services[name] == "" {
-			return nil, driver.Invalid(r, "docker", fmt.Errorf("services has no entry for the artifact %s", name))
+			return nil, driver.Invalid(r, "docker", fmt.Errorf("services has no entry for artifact %s", name))
 		}
 		all[c.Services[name]] = deployedService{artifactName: name, artifact: artifact}
 	}

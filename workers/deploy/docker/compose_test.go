@@ -214,10 +214,10 @@ func TestCompose_SettleAfterLostWorker(t *testing.T) {
 func TestCompose_UnsupportedSettings(t *testing.T) {
 	stack := map[string]any{"compose": "/srv/shop/compose.yaml", "service": "shop"}
 	for want, change := range map[string]func(*deploy.Request){
-		"write strategy: recreate":            func(r *deploy.Request) { r.Strategy = "canary" },
-		"instances, port: not possible":       func(r *deploy.Request) { r.Target["port"], r.With.Instances = 80, 2 },
-		"service the one in it that is depl":  func(r *deploy.Request) { delete(r.Target, "service") },
-		"the absolute path of a file on the ": func(r *deploy.Request) { r.Target["compose"] = "compose.yaml" },
+		"write strategy: recreate":              func(r *deploy.Request) { r.Strategy = "canary" },
+		"instances, port: not supported":        func(r *deploy.Request) { r.Target["port"], r.With.Instances = 80, 2 },
+		"service (the service in it to deploy)": func(r *deploy.Request) { delete(r.Target, "service") },
+		"the absolute path of a Compose file":   func(r *deploy.Request) { r.Target["compose"] = "compose.yaml" },
 	} {
 		r := newStackRequest(1, "", map[string]any{"compose": stack["compose"], "service": stack["service"]})
 		change(&r)

@@ -50,6 +50,6 @@ func restartSupervisor(t *testing.T, c *client.Client, s envScope) {
 func skipUnlessLong(t *testing.T) {
 	t.Helper()
 	if os.Getenv("PENSTOCK_LONG") == "" {
-		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
+		t.Skip("slow test; set PENSTOCK_LONG=1 to run it")
 	}
 }

@@ -74,7 +74,7 @@ func endpointFromContext(dir, name string) (endpoint, error) {
 		err = json.Unmarshal(text, &meta)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return endpoint{}, fmt.Errorf("host: %q is neither an address (unix:///var/run/docker.sock, ssh://user@host, tcp://host:2376) nor a docker context of the worker's user; docker context ls lists those", name)
+		return endpoint{}, fmt.Errorf("host: %q is neither an address (unix:///var/run/docker.sock, ssh://user@host, tcp://host:2376) nor a Docker context of the worker's user; run docker context ls to list the contexts", name)
 	}
 	if err != nil {
 		return endpoint{}, fmt.Errorf("docker context %q: %w", name, err)
@@ -113,7 +113,7 @@ func connectEngine(ctx context.Context, host string) (*client.Client, endpoint, 
 		if u, ok := errors.AsType[*url.Error](err); ok {
 			err = u.Err
 		}
-		return nil, e, fmt.Errorf("no Docker engine answers at %s: %w; %s", e.host, err, e.connectHint(err))
+		return nil, e, fmt.Errorf("cannot reach the Docker engine at %s: %w; %s", e.host, err, e.connectHint(err))
 	}
 	return c, e, nil
 }
@@ -149,13 +149,13 @@ func (e endpoint) newClient() (*client.Client, error) {
 func (e endpoint) connectHint(err error) string {
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return "add the worker's user to the group docker and start the worker again"
+		return "add the worker's user to the docker group and restart the worker"
 	case strings.HasPrefix(e.host, "ssh://"):
 		return "the worker's user must be able to run `ssh HOST docker version` without a password"
 	case strings.HasPrefix(e.host, "tcp://") && e.certDir == "":
-		return "an engine with TLS needs DOCKER_TLS_VERIFY=1 and DOCKER_CERT_PATH in the worker's environment, or a docker context"
+		return "for an engine that uses TLS, set DOCKER_TLS_VERIFY=1 and DOCKER_CERT_PATH in the worker's environment, or use a Docker context"
 	}
-	return "start Docker there, or name another engine in the environment's target (docker: {host: ssh://user@host})"
+	return "start Docker on that host, or set another engine in the environment's target (docker: {host: ssh://user@host})"
 }
 
 const loopback = "127.0.0.1"

@@ -128,7 +128,7 @@ func TestConnect_ErrorHints(t *testing.T) {
 	clearDockerEnv(t)
 	t.Setenv("PATH", t.TempDir())
 	for host, want := range map[string]string{
-		"unix:///nowhere/docker.sock":       "start Docker there",
+		"unix:///nowhere/docker.sock":       "start Docker on that host",
 		"ssh://deploy@shop.acme.example":    "without a password",
 		"ssh://deploy:x@shop.acme.example":  "password",
 		"carrier://pigeon":                  "pigeon",

@@ -75,7 +75,7 @@ func (d *Driver) runOnHosts(ctx context.Context, r deploy.Request, to deploy.Rep
 	defer f.close()
 	result := do(f, c.supervisorRequest(r))
 	if err := d.track(r, c, result); err != nil {
-		to.Note("this worker will not know after a restart where the environment is: " + err.Error())
+		to.Note("cannot record the environment's hosts, so this worker will not monitor it after a restart: " + err.Error())
 	}
 	return result
 }

@@ -180,7 +180,7 @@ func (s *dockerHost) ensureSupervisor(ctx context.Context) (*container.InspectRe
 	if s.readOnly {
 		existing, err := s.inspectSupervisor(ctx)
 		if err == nil && (existing == nil || !existing.State.Running) {
-			err = fmt.Errorf("nothing of environment %q runs on the Docker host", s.environment)
+			err = fmt.Errorf("environment %q is not running on the Docker host", s.environment)
 		}
 		return existing, err
 	}
@@ -211,7 +211,7 @@ func (s *dockerHost) ensureSupervisor(ctx context.Context) (*container.InspectRe
 }
 
 func (s *dockerHost) crashLoopError() error {
-	return fmt.Errorf("the environment's supervisor does not stay up; on the Docker host `docker logs %s` says why", s.resourceName())
+	return fmt.Errorf("the environment's supervisor keeps exiting; run `docker logs %s` on the Docker host to see why", s.resourceName())
 }
 
 // connectLocked connects to the engine if needed. The caller must hold s.mu.
@@ -257,7 +257,7 @@ func (s *dockerHost) replaceSupervisor(ctx context.Context, old *container.Inspe
 		}
 		if want.Port != 0 || try == 20 {
 			return &deploy.Failure{Code: "port_unavailable", Retryable: true,
-				Message: fmt.Sprintf("port %d of the Docker host is in use%s; free it, or give the environment another one", port, s.describePortOwner(ctx, port))}
+				Message: fmt.Sprintf("port %d on the Docker host is in use%s; free it, or give the environment another port", port, s.describePortOwner(ctx, port))}
 		}
 		chosen = 0
 	}
@@ -273,7 +273,7 @@ func (s *dockerHost) describePortOwner(ctx context.Context, port int) string {
 	if err != nil || len(list.Items) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" by the container %s", strings.TrimPrefix(list.Items[0].Names[0], "/"))
+	return fmt.Sprintf(" by container %s", strings.TrimPrefix(list.Items[0].Names[0], "/"))
 }
 
 // swapContainers stops the old container and starts container id.
@@ -350,7 +350,7 @@ func (s *dockerHost) createSupervisor(ctx context.Context, name string, want sup
 			UsernsMode:  "host",
 		}})
 	if err != nil {
-		return "", fmt.Errorf("the container of the environment's supervisor: %w", err)
+		return "", fmt.Errorf("cannot create the environment's supervisor container: %w", err)
 	}
 	for _, other := range want.Networks {
 		if _, err := s.engine.NetworkConnect(ctx, other, client.NetworkConnectOptions{Container: made.ID, EndpointConfig: &network.EndpointSettings{Aliases: []string{s.resourceName()}}}); err != nil {
@@ -363,7 +363,7 @@ func (s *dockerHost) createSupervisor(ctx context.Context, name string, want sup
 
 func networkError(name string, err error) error {
 	if cerrdefs.IsNotFound(err) {
-		return fmt.Errorf("the network %q is not on the Docker host; make it there: docker network create %s", name, name)
+		return fmt.Errorf("network %q not found on the Docker host; create it with: docker network create %s", name, name)
 	}
 	return fmt.Errorf("network %q: %w", name, err)
 }
@@ -374,7 +374,7 @@ func parseBindAddress(text string) (netip.Addr, error) {
 	}
 	a, err := netip.ParseAddr(text)
 	if err != nil {
-		return a, fmt.Errorf("bind: %q is not an address like 127.0.0.1", text)
+		return a, fmt.Errorf("bind: invalid IP address %q; use a value like 127.0.0.1", text)
 	}
 	return a, nil
 }
@@ -420,7 +420,7 @@ func (s *dockerHost) dialOnce(ctx context.Context) (net.Conn, error) {
 
 // errNoHandshake means that the supervisor's container exited before the connection
 // was established.
-var errNoHandshake = errors.New("the environment's supervisor does not answer")
+var errNoHandshake = errors.New("the environment's supervisor is not responding")
 
 // execConn is a connection through a command in a container, whose stdout and stderr
 // are multiplexed in one stream.
@@ -435,7 +435,7 @@ func newExecConn(r client.HijackedResponse) *execConn {
 		var stderr strings.Builder
 		err := demultiplex(in, &stderr, r.Reader)
 		if err == nil && stderr.Len() > 0 {
-			err = errors.New("the environment's supervisor: " + lastLine(stderr.String()))
+			err = errors.New("environment supervisor: " + lastLine(stderr.String()))
 		}
 		in.CloseWithError(err)
 	}()

@@ -64,7 +64,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 // A deployment survives the loss of its worker, its supervisor and its containers.
 func TestDeploy_SurvivesRestarts(t *testing.T) {
 	if os.Getenv("PENSTOCK_LONG") == "" {
-		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
+		t.Skip("slow test; set PENSTOCK_LONG=1 to run it")
 	}
 	t.Parallel()
 	c := requireDocker(t)
@@ -243,11 +243,11 @@ func TestDeploy_PortInUse(t *testing.T) {
 
 func TestDeploy_InvalidTarget(t *testing.T) {
 	for want, target := range map[string]map[string]any{
-		`unknown field "image"`:            {"image": "shop"},
-		`memory: "much" is not a size`:     {"memory": "much"},
-		`host and hosts: give one of them`: {"host": "a", "hosts": []any{"b"}},
-		`bind: "here" is not an address`:   {"bind": "here"},
-		`between 0 and 65535`:              {"port": 70000},
+		`unknown field "image"`:           {"image": "shop"},
+		`memory: invalid size "much"`:     {"memory": "much"},
+		`either host or hosts, not both`:  {"host": "a", "hosts": []any{"b"}},
+		`bind: invalid IP address "here"`: {"bind": "here"},
+		`between 0 and 65535`:             {"port": 70000},
 	} {
 		r := New(Options{}).Deploy(t.Context(), newRequest(1, "", target), nil, testReporter{t})
 		if r.Outcome != events.Failed || r.Error.Code != "invalid_target" || !strings.Contains(r.Error.Message, want) || r.Facts[deploy.FactUndone] != true {

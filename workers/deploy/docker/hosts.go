@@ -52,7 +52,7 @@ func (p supervisorClient) Deploy(ctx context.Context, r deploy.Request, from wor
 	result := p.withPublishedURL(p.Remote.Deploy(ctx, r, from, to))
 	if r.Action == deploy.ActionRemove && result.Outcome == events.Succeeded {
 		if err := p.site.pruneImages(ctx, p.site.engine, nil, 0); err != nil {
-			to.Note("images stay on the Docker host: " + err.Error())
+			to.Note("cannot remove old images from the Docker host: " + err.Error())
 		}
 	}
 	return result
@@ -87,7 +87,7 @@ func (f hostGroup) deploy(ctx context.Context, r deploy.Request, from workers.Ar
 		if r.Step > 0 && i < len(f)-1 { // the result does not include the previous weight
 			var err error
 			if before[i], err = m.deployer.Status(ctx, r); err != nil {
-				why := driver.Untouched(ctx, driver.Unavailable(fmt.Errorf("its state is unknown: %w", err)))
+				why := driver.Untouched(ctx, driver.Unavailable(fmt.Errorf("cannot read the host's state: %w", err)))
 				return driver.WithServed(f.rollBack(ctx, r, before[:i], done, why, from, to), i > 0 && takesTraffic(r))
 			}
 		}
@@ -136,11 +136,11 @@ func (f hostGroup) rollBack(ctx context.Context, r deploy.Request, before []loca
 	ctx = context.WithoutCancel(ctx)
 	for i := len(done) - 1; i >= 0; i-- {
 		m := f[i]
-		to.Progress("going back on " + m.name)
+		to.Progress("rolling back on " + m.name)
 		for _, step := range rollbackRequests(r, before[i], done[i]) {
 			if result := m.deployer.Deploy(ctx, step, from, f.hostReporter(m, to)); result.Outcome != events.Succeeded {
 				return events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "undo_failed",
-					Message: fmt.Sprintf("%s; going back on %s failed too: %s", cause.Error.Message, m.name, result.Error.Message)}}
+					Message: fmt.Sprintf("%s; the rollback on %s also failed: %s", cause.Error.Message, m.name, result.Error.Message)}}
 			}
 		}
 	}
@@ -189,7 +189,7 @@ func (f hostGroup) resolveAttempt(ctx context.Context, r deploy.Request, to depl
 		r, _ = r.Lost() // a host has accepted these inputs
 	}
 	return driver.WithServed(events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "half_deployed",
-		Message: fmt.Sprintf("%d of %d hosts have it, and %s does not; deploy it again, or roll it back", len(done), len(f), where)}}, takesTraffic(r))
+		Message: fmt.Sprintf("deployed to %d of %d hosts, but not to %s; deploy again or roll back", len(done), len(f), where)}}, takesTraffic(r))
 }
 
 // collectTraffic sums the traffic metrics of all routers. Latencies are those of the

@@ -82,14 +82,14 @@ func TestHostGroup_RollsBackEarlierHosts(t *testing.T) {
 		request deploy.Request
 		before  fakeHost
 	}{
-		"a first deployment":          {deploy.Request{Artifact: "new"}, fakeHost{}},
-		"a deployment":                {deploy.Request{Artifact: "new"}, fakeHost{live: "old"}},
-		"a rollback":                  {deploy.Request{Artifact: "old", Undo: "new"}, fakeHost{live: "new"}},
-		"a removal":                   {deploy.Request{Undo: "new", Action: deploy.ActionRemove}, fakeHost{live: "new"}},
-		"the first step of a canary":  {deploy.Request{Artifact: "new", Step: 1, Weight: 10}, fakeHost{live: "old"}},
-		"a later step of a canary":    {deploy.Request{Artifact: "new", Step: 2, Weight: 50}, fakeHost{live: "old", canary: "new", weight: 10}},
-		"the last step of a canary":   {deploy.Request{Artifact: "new", Step: 3, Weight: 100}, fakeHost{live: "old", canary: "new", weight: 50}},
-		"a canary in a single stride": {deploy.Request{Artifact: "new", Step: 1, Weight: 100}, fakeHost{live: "old"}},
+		"a first deployment":         {deploy.Request{Artifact: "new"}, fakeHost{}},
+		"a deployment":               {deploy.Request{Artifact: "new"}, fakeHost{live: "old"}},
+		"a rollback":                 {deploy.Request{Artifact: "old", Undo: "new"}, fakeHost{live: "new"}},
+		"a removal":                  {deploy.Request{Undo: "new", Action: deploy.ActionRemove}, fakeHost{live: "new"}},
+		"the first step of a canary": {deploy.Request{Artifact: "new", Step: 1, Weight: 10}, fakeHost{live: "old"}},
+		"a later step of a canary":   {deploy.Request{Artifact: "new", Step: 2, Weight: 50}, fakeHost{live: "old", canary: "new", weight: 10}},
+		"the last step of a canary":  {deploy.Request{Artifact: "new", Step: 3, Weight: 100}, fakeHost{live: "old", canary: "new", weight: 50}},
+		"a canary in a single step":  {deploy.Request{Artifact: "new", Step: 1, Weight: 100}, fakeHost{live: "old"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			first, second := x.before, &failingHost{fakeHost{undone: true}}
@@ -116,7 +116,7 @@ func TestHostGroup_CombinesResults(t *testing.T) {
 		t.Errorf("no host has it: %+v", got)
 	}
 	a.Deploy(t.Context(), r, nil, nil)
-	if got := f.resolveAttempt(t.Context(), r, testReporter{t}); got.Outcome != events.Inconclusive || !strings.Contains(got.Error.Message, "1 of 2 hosts have it, and b does not") {
+	if got := f.resolveAttempt(t.Context(), r, testReporter{t}); got.Outcome != events.Inconclusive || !strings.Contains(got.Error.Message, "deployed to 1 of 2 hosts, but not to b") {
 		t.Errorf("one host has it: %+v %+v", got, got.Error)
 	}
 	b.Deploy(t.Context(), r, nil, nil)

@@ -64,7 +64,7 @@ type executable struct{ path, digest string }
 func ensureSupervisorImage(ctx context.Context, c *client.Client) (string, error) {
 	p, err := currentExecutable()
 	if err != nil {
-		return "", fmt.Errorf("the supervisor's image: %w", err)
+		return "", fmt.Errorf("cannot build the supervisor image: %w", err)
 	}
 	tag := supervisorImage + ":" + p.digest[:12]
 	if _, err := c.ImageInspect(ctx, tag); err == nil || !cerrdefs.IsNotFound(err) {
@@ -75,16 +75,16 @@ func ensureSupervisorImage(ctx context.Context, c *client.Client) (string, error
 		return "", err
 	}
 	if engine.Os != runtime.GOOS || engine.Arch != runtime.GOARCH {
-		return "", fmt.Errorf("the Docker engine runs on %s/%s and this worker on %s/%s; name an image of Penstock for the engine in the environment's target (docker: {supervisor: IMAGE})",
+		return "", fmt.Errorf("the Docker engine runs on %s/%s but this worker runs on %s/%s; set a Penstock image for the engine's platform in the environment's target (docker: {supervisor: IMAGE})",
 			engine.Os, engine.Arch, runtime.GOOS, runtime.GOARCH)
 	}
 	files, err := sharedLibraries(p.path)
 	if err != nil {
-		return "", fmt.Errorf("the supervisor's image: %w", err)
+		return "", fmt.Errorf("cannot build the supervisor image: %w", err)
 	}
 	files[programPath] = p.path
 	if err := loadScratchImage(ctx, c, tag, files, []string{programPath}, nil); err != nil {
-		return "", fmt.Errorf("the supervisor's image: %w", err)
+		return "", fmt.Errorf("cannot build the supervisor image: %w", err)
 	}
 	return tag, pruneSupervisorImages(ctx, c, tag)
 }
@@ -114,7 +114,7 @@ func sharedLibraries(path string) (map[string]string, error) {
 	}
 	out, err := exec.Command("ldd", path).Output()
 	if err != nil {
-		return nil, fmt.Errorf("it is linked dynamically and ldd does not name its libraries (%w); build it with CGO_ENABLED=0", err)
+		return nil, fmt.Errorf("the executable is dynamically linked and ldd cannot list its libraries (%w); build it with CGO_ENABLED=0", err)
 	}
 	for line := range strings.Lines(string(out)) { // "libc.so.6 => /lib/libc.so.6 (0x…)", "/lib64/ld-linux.so.2 (0x…)"
 		for _, field := range strings.Fields(line) {
@@ -172,7 +172,7 @@ func loadScratchImage(ctx context.Context, c *client.Client, tag string, files m
 		return err
 	}
 	if _, err := c.ImageInspect(ctx, tag); err != nil {
-		return fmt.Errorf("the engine did not load it: %s", cmp.Or(lastLine(string(response)), err.Error()))
+		return fmt.Errorf("the Docker engine did not load the image: %s", cmp.Or(lastLine(string(response)), err.Error()))
 	}
 	return nil
 }

@@ -61,7 +61,7 @@ func rotatingLogConfig(ctx context.Context, engine *client.Client) (container.Lo
 // Verify implements host.Instances.
 func (h *containerRuntime) Verify(ctx context.Context, r deploy.Release) error {
 	if _, _, err := h.findImage(ctx, h.engine, r.Artifact); err != nil {
-		return fmt.Errorf("image %s is not on the Docker host: %w", r.Artifact, err)
+		return fmt.Errorf("image %s not found on the Docker host: %w", r.Artifact, err)
 	}
 	return nil
 }
@@ -69,7 +69,7 @@ func (h *containerRuntime) Verify(ctx context.Context, r deploy.Release) error {
 // Prune implements host.Instances.
 func (h *containerRuntime) Prune(inUse []string) {
 	if err := h.pruneImages(context.Background(), h.engine, inUse, retainedImages); err != nil {
-		h.log.Warn("old images stay", "error", err)
+		h.log.Warn("cannot remove old images", "error", err)
 	}
 }
 
@@ -107,7 +107,7 @@ func (h *containerRuntime) Start(ctx context.Context, r deploy.Release, name str
 }
 
 func startFailure(r deploy.Release, err error) error {
-	return &deploy.Failure{Code: "start_failed", Message: fmt.Sprintf("a container of %s cannot be started: %v", r.Artifact, err)}
+	return &deploy.Failure{Code: "start_failed", Message: fmt.Sprintf("cannot start a container for %s: %v", r.Artifact, err)}
 }
 
 // applicationPort returns the port that the application listens on: the configured
@@ -193,7 +193,7 @@ func (o containerOptions) toDockerConfig() (*container.Config, *container.HostCo
 	}
 	memory, err := units.RAMInBytes(o.Memory)
 	if err != nil || memory <= 0 {
-		return nil, nil, fmt.Errorf("memory: %q is not a size like 512m", o.Memory)
+		return nil, nil, fmt.Errorf("memory: invalid size %q; use a value like 512m", o.Memory)
 	}
 	h.Memory = memory
 	return c, h, nil
@@ -214,7 +214,7 @@ func (h *containerRuntime) Adopt(ctx context.Context, keep []deploy.Release, out
 				adopted[keep[of].Attempt] = append(adopted[keep[of].Attempt], in)
 				continue
 			}
-			h.log.Warn("another container takes the place of one from before", "container", c.Names, "error", err)
+			h.log.Warn("cannot adopt container, replacing it", "container", c.Names, "error", err)
 		}
 		if err := removeContainer(ctx, h.engine, c.ID); err != nil {
 			return nil, err
@@ -229,7 +229,7 @@ func (h *containerRuntime) Adopt(ctx context.Context, keep []deploy.Release, out
 func (h *containerRuntime) adoptContainer(ctx context.Context, c container.Summary, r deploy.Release, open func(string) (io.WriteCloser, error)) (*instance, error) {
 	if c.State != container.StateRunning {
 		if _, err := os.Stat(filepath.Join(secretsDir, c.Labels[labelName])); err != nil && len(r.Secrets) > 0 {
-			return nil, errors.New("its secrets were in memory only")
+			return nil, errors.New("the container's in-memory secrets were lost")
 		}
 		if _, err := h.engine.ContainerStart(ctx, c.ID, client.ContainerStartOptions{}); err != nil {
 			return nil, err
@@ -299,7 +299,7 @@ func (in *instance) streamLogsUntilExit(out io.WriteCloser, since time.Time) {
 		time.Sleep(time.Second) // the engine is unreachable, but its containers may still be running
 	}
 	if err := removeContainer(ctx, in.engine, in.id); err != nil {
-		in.log.Warn("an ended container stays", "container", in.containerName, "error", err)
+		in.log.Warn("cannot remove exited container", "container", in.containerName, "error", err)
 	}
 }
 
@@ -312,7 +312,7 @@ func (in *instance) waitForExit(ctx context.Context) bool {
 		in.exitReason = in.describeExit(ctx, int(end.StatusCode))
 		return true
 	case err := <-waited.Error:
-		in.exitReason = "somebody removed it"
+		in.exitReason = "the container was removed"
 		return cerrdefs.IsNotFound(err)
 	}
 }
@@ -321,7 +321,7 @@ func (in *instance) describeExit(ctx context.Context, code int) string {
 	found, err := in.engine.ContainerInspect(ctx, in.id, client.ContainerInspectOptions{})
 	switch {
 	case err == nil && found.Container.State.OOMKilled:
-		return "killed, because it needed more memory than it may have"
+		return "killed: out of memory"
 	case err == nil && found.Container.State.Error != "":
 		return found.Container.State.Error
 	case code > 128:
@@ -338,7 +338,7 @@ func (in *instance) copyLogs(ctx context.Context, out io.Writer, since time.Time
 	logs, err := in.engine.ContainerLogs(ctx, in.id, o)
 	if err != nil {
 		if !cerrdefs.IsNotFound(err) {
-			fmt.Fprintln(out, "what this container prints cannot be read:", err)
+			fmt.Fprintln(out, "cannot read the container's logs:", err)
 		}
 		return
 	}
@@ -385,7 +385,7 @@ func (in *instance) Stop() {
 	for {
 		_, err := in.engine.ContainerStop(context.Background(), in.id, client.ContainerStopOptions{})
 		if err != nil && !cerrdefs.IsNotFound(err) {
-			in.log.Warn("a container does not stop", "container", in.containerName, "error", err)
+			in.log.Warn("cannot stop container", "container", in.containerName, "error", err)
 		}
 		select {
 		case <-in.done:

@@ -83,7 +83,7 @@ func requireDocker(t *testing.T) *client.Client {
 	t.Helper()
 	c, _, err := connectEngine(t.Context(), "")
 	if err == nil && runtime.GOOS != "linux" {
-		err = errors.New("images are made of this Linux program")
+		err = errors.New("the test images contain this executable, which must be built for Linux")
 	}
 	if err != nil {
 		if slices.Contains(strings.Split(os.Getenv("PENSTOCK_REQUIRE"), ","), "docker") {

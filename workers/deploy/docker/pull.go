@@ -65,7 +65,7 @@ func pullImage(ctx context.Context, c *client.Client, image string) error {
 		err = response.Wait(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("image %s cannot be pulled: %w%s", image, err, pullHint(ref.Context().RegistryStr(), err))
+		return fmt.Errorf("cannot pull image %s: %w%s", image, err, pullHint(ref.Context().RegistryStr(), err))
 	}
 	return nil
 }
@@ -75,39 +75,39 @@ func pullImage(ctx context.Context, c *client.Client, image string) error {
 func registryAuth(ctx context.Context, ref name.Reference) (string, error) {
 	login, err := authn.Resolve(ctx, authn.DefaultKeychain, ref.Context())
 	if err != nil {
-		return "", fmt.Errorf("the credentials of registry %s: %w; docker login %[1]s makes new ones", ref.Context().RegistryStr(), err)
+		return "", fmt.Errorf("cannot get credentials for registry %s: %w; run docker login %[1]s", ref.Context().RegistryStr(), err)
 	}
 	if login == authn.Anonymous {
 		return "", nil
 	}
 	a, err := authn.Authorization(ctx, login)
 	if err != nil {
-		return "", fmt.Errorf("the credentials of registry %s: %w; docker login %[1]s makes new ones", ref.Context().RegistryStr(), err)
+		return "", fmt.Errorf("cannot get credentials for registry %s: %w; run docker login %[1]s", ref.Context().RegistryStr(), err)
 	}
 	text, err := json.Marshal(registry.AuthConfig{Username: a.Username, Password: a.Password, Auth: a.Auth,
 		IdentityToken: a.IdentityToken, RegistryToken: a.RegistryToken, ServerAddress: ref.Context().RegistryStr()})
 	return base64.URLEncoding.EncodeToString(text), err
 }
 
-const imageGoneHint = "the registry no longer has it; build it again, or roll back to another version with --to"
+const imageGoneHint = "the image is no longer in the registry; rebuild it, or roll back to another version with --to"
 
 // pullHint suggests a fix for a failed pull. It matches on the error text because
 // the engine returns no error codes.
 func pullHint(host string, err error) string {
 	message := strings.ToLower(err.Error())
 	for _, known := range []struct{ substring, hint string }{
-		{"no matching manifest", "the image is not built for the platform of the Docker host; build it for that one too"},
+		{"no matching manifest", "the image is not built for the Docker host's platform; build it for that platform too"},
 		{"manifest unknown", imageGoneHint},
 		{"not found", imageGoneHint},
-		{"unknown authority", "the Docker host does not trust the registry's certificate; put its CA into /etc/docker/certs.d/" + host + "/ca.crt there"},
-		{"http response to https", "the registry speaks plain HTTP, which the Docker host allows only to those in insecure-registries of its daemon.json"},
+		{"unknown authority", "the Docker host does not trust the registry's certificate; add its CA to /etc/docker/certs.d/" + host + "/ca.crt on that host"},
+		{"http response to https", "the registry uses plain HTTP; add it to insecure-registries in the Docker host's daemon.json"},
 		{"unauthorized", "run docker login " + host + " as the worker's user"},
-		{"denied", "run docker login " + host + " as the worker's user, with an account that may read it"},
+		{"denied", "run docker login " + host + " as the worker's user, with an account that can read the image"},
 		{"no basic auth", "run docker login " + host + " as the worker's user"},
-		{"no space", "free space on the Docker host: docker system df"},
-		{"no such host", "the Docker host does not find the registry"},
-		{"connection refused", "the Docker host does not reach the registry"},
-		{"timeout", "the Docker host does not reach the registry"},
+		{"no space", "free up disk space on the Docker host (see docker system df)"},
+		{"no such host", "the Docker host cannot resolve the registry's name"},
+		{"connection refused", "the Docker host cannot reach the registry"},
+		{"timeout", "the Docker host cannot reach the registry"},
 	} {
 		if strings.Contains(message, known.substring) {
 			return "; " + known.hint
@@ -168,7 +168,7 @@ func (s *dockerHost) Bring(ctx context.Context, r deploy.Request, from workers.A
 		to.Progress("pulling " + r.Artifact)
 		ref, err = r.Artifact, pullImage(ctx, s.engine, r.Artifact)
 	default:
-		to.Progress("bringing artifact " + r.Artifact)
+		to.Progress("fetching artifact " + r.Artifact)
 		ref, err = s.retentionTag(r.Artifact), s.buildImageFromArtifact(ctx, r.Artifact, from)
 	}
 	if err != nil {
@@ -189,7 +189,7 @@ func (s *dockerHost) buildImageFromArtifact(ctx context.Context, digest string, 
 		return fmt.Errorf("artifact %s: %w", digest, err)
 	}
 	if static, err := isStatic(f.Name()); err != nil || !static {
-		return fmt.Errorf("artifact %s is no program for Linux that needs no libraries, which could run in a container by itself; build an image, or build it with CGO_ENABLED=0", digest)
+		return fmt.Errorf("artifact %s is not a statically linked Linux executable, so it cannot run alone in a container; build an image, or build it with CGO_ENABLED=0", digest)
 	}
 	return loadScratchImage(ctx, s.engine, s.retentionTag(digest), map[string]string{programPath: f.Name()}, []string{programPath}, s.roleLabels(roleInstance))
 }

@@ -59,7 +59,7 @@ func TestPull_UsesWorkerCredentials(t *testing.T) {
 	}
 	writeFile(t, fmt.Sprintf(`{"auths":{%q:{"auth":%q}}}`, host, base64.StdEncoding.EncodeToString([]byte("marta:swordfish"))), config, "config.json")
 	gone := host + "/shop@sha256:" + strings.Repeat("0", 64)
-	if r := d.Deploy(t.Context(), newRequest(2, gone, nil), nil, testReporter{t}); r.Error == nil || !strings.Contains(r.Error.Message, "build it again") {
+	if r := d.Deploy(t.Context(), newRequest(2, gone, nil), nil, testReporter{t}); r.Error == nil || !strings.Contains(r.Error.Message, "rebuild it") {
 		t.Errorf("an image that is not there: %+v %+v", r, r.Error)
 	}
 	r = d.Deploy(t.Context(), newRequest(3, ref.String(), nil), nil, testReporter{t}) // the image has no executable

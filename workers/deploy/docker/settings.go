@@ -50,10 +50,10 @@ func parseConfig(r deploy.Request) (config, error) {
 	}
 	var errs []error
 	if c.Port < 0 || c.Port > 65535 || c.ContainerPort < 0 || c.ContainerPort > 65535 {
-		errs = append(errs, errors.New("port and containerPort are between 0 and 65535"))
+		errs = append(errs, errors.New("port and containerPort must be between 0 and 65535"))
 	}
 	if c.Host != "" && c.Hosts != nil {
-		errs = append(errs, errors.New("host and hosts: give one of them"))
+		errs = append(errs, errors.New("set either host or hosts, not both"))
 	}
 	if c.CPUs < 0 || c.StopTimeout < 0 {
 		errs = append(errs, errors.New("cpus and stopTimeout must not be negative"))
@@ -73,7 +73,7 @@ func parseConfig(r deploy.Request) (config, error) {
 // not allowed, because the Compose file covers them.
 func (c config) validateCompose(with deploy.Settings) error {
 	if !filepath.IsAbs(c.Compose) || c.Service == "" && len(c.Services) == 0 {
-		return errors.New("compose is the absolute path of a file on the worker's host, and service the one in it that is deployed; give both")
+		return errors.New("set both compose (the absolute path of a Compose file on the worker's host) and service (the service in it to deploy)")
 	}
 	services := slices.Sorted(maps.Values(c.Services))
 	if slices.Contains(services, "") || len(slices.Compact(services)) < len(c.Services) {
@@ -82,7 +82,7 @@ func (c config) validateCompose(with deploy.Settings) error {
 	c.Settings, c.Services = c.Settings.Over(with), nil
 	c.Host, c.Compose, c.Service, c.HealthTimeout, c.Bake = "", "", "", 0, 0
 	if others := slices.Sorted(maps.Keys(toJSONMap(c))); len(others) > 0 {
-		return fmt.Errorf("%s: not possible with compose; the file of the stack says how containers run", strings.Join(others, ", "))
+		return fmt.Errorf("%s: not supported with compose; configure containers in the Compose file", strings.Join(others, ", "))
 	}
 	return nil
 }

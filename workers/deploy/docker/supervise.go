@@ -21,8 +21,8 @@ import (
 func Main(args []string) int {
 	flags := flag.NewFlagSet("supervise docker", flag.ContinueOnError)
 	var s envScope
-	flags.StringVar(&s.installation, "installation", "", "whose environment it is")
-	flags.StringVar(&s.environment, "environment", "", "its name")
+	flags.StringVar(&s.installation, "installation", "", "ID of the installation that owns the environment")
+	flags.StringVar(&s.environment, "environment", "", "name of the environment")
 	talk := flags.Bool("talk", false, "connect stdin and stdout to the supervisor")
 	if flags.Parse(args) != nil {
 		return 2

@@ -72,11 +72,11 @@ func connectCluster(kubeconfig, name, namespace string) (*cluster, error) {
 	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{CurrentContext: name})
 	c, err := loader.ClientConfig()
 	if err != nil {
-		message := "the worker's kubeconfig: " + err.Error()
+		message := "cannot load the worker's kubeconfig: " + err.Error()
 		if all, _ := loader.RawConfig(); clientcmd.IsEmptyConfig(err) || len(all.Contexts) == 0 {
-			message = "this worker has no kubeconfig and runs in no cluster; give its user the file that kubectl uses"
+			message = "this worker has no kubeconfig and is not running in a cluster; give its user the kubeconfig file that kubectl uses"
 		} else if name != "" && all.Contexts[name] == nil {
-			message = fmt.Sprintf("the worker's kubeconfig has no context %q; it has: %s", name, strings.Join(slices.Sorted(maps.Keys(all.Contexts)), ", "))
+			message = fmt.Sprintf("context %q not found in the worker's kubeconfig; available contexts: %s", name, strings.Join(slices.Sorted(maps.Keys(all.Contexts)), ", "))
 		}
 		return nil, &deploy.Failure{Code: "invalid_target", Message: message}
 	}
@@ -140,7 +140,7 @@ func (c *cluster) resourceClient(ctx context.Context, k objectKey) (r dynamic.Re
 		i = slices.IndexFunc(c.kinds[k.APIVersion], is)
 	}
 	if i < 0 {
-		return nil, false, &deploy.Failure{Code: codeUnknownKind, Message: fmt.Sprintf("the cluster has no kind %s in %s; install what defines it, or correct the manifest of %s", k.Kind, k.APIVersion, k.Name)}
+		return nil, false, &deploy.Failure{Code: codeUnknownKind, Message: fmt.Sprintf("the cluster has no kind %s in %s; install its CustomResourceDefinition, or fix the manifest of %s", k.Kind, k.APIVersion, k.Name)}
 	}
 	found := c.kinds[k.APIVersion][i]
 	all := c.dynamic.Resource(k.newObject().GroupVersionKind().GroupVersion().WithResource(found.Name))
@@ -299,13 +299,13 @@ func wrapAPIError(k objectKey, err error) error {
 	case isTypeMismatch(err) && found:
 		message = fmt.Sprintf("%s: %s", k, why)
 	case !errors.As(err, &status):
-		message = "the cluster does not answer: " + err.Error()
+		message = "cannot reach the cluster: " + err.Error()
 	}
 	switch {
 	case apierrors.IsForbidden(err) && !strings.Contains(err.Error(), "quota"):
-		return &deploy.Failure{Code: "forbidden", Message: message + "; give the worker's account the Role of docs/kubernetes.md, and what else the manifests need"}
+		return &deploy.Failure{Code: "forbidden", Message: message + "; grant the worker's account the Role in docs/kubernetes.md, and any other permissions that the manifests need"}
 	case apierrors.IsUnauthorized(err):
-		return &deploy.Failure{Code: "forbidden", Message: message + "; the credentials of the worker's kubeconfig do not hold"}
+		return &deploy.Failure{Code: "forbidden", Message: message + "; the credentials in the worker's kubeconfig are not valid"}
 	case isTransient(err):
 		return driver.Unavailable(errors.New(message))
 	}

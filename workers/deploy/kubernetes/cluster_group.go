@@ -27,7 +27,7 @@ func openClusters(ctx context.Context, t driver.Task, kubeconfig string) (cluste
 	if err != nil {
 		return nil, err
 	}
-	t.To.Progress("asking the cluster what is there")
+	t.To.Progress("reading the cluster's state")
 	var f clusterGroup
 	for _, name := range c.contextNames() {
 		at, err := connectCluster(kubeconfig, name, c.Namespace)
@@ -142,7 +142,7 @@ func (f clusterGroup) finishAttempt(ctx context.Context, resuming bool) events.R
 	}
 	for _, x := range f {
 		if err := x.recordResult(ctx, x.findAttempt(x.request.Attempt).Want, result); err != nil {
-			return driver.Unknown(ctx, "target_unavailable", "everything was brought, but the cluster does not remember it: "+x.prefixClusterName(err).Error())
+			return driver.Unknown(ctx, "target_unavailable", "the manifests were applied, but the result could not be saved in the cluster: "+x.prefixClusterName(err).Error())
 		}
 	}
 	return result
@@ -152,7 +152,7 @@ func (f clusterGroup) finishAttempt(ctx context.Context, resuming bool) events.R
 func (x *clusterDeployment) applySteps(ctx context.Context) error {
 	a := x.findAttempt(x.request.Attempt)
 	if a.Want == a.Was && x.request.Undo != "" && x.request.Action == "" {
-		x.reporter.Note("nothing is to be undone: what it brings back is there")
+		x.reporter.Note("nothing to roll back: the previous version is already live")
 		return nil
 	}
 	for _, step := range a.steps() {
@@ -166,7 +166,7 @@ func (x *clusterDeployment) applySteps(ctx context.Context) error {
 			x.recordServed(ctx)
 		}
 		if step.Beside != "" {
-			x.reporter.Progress(fmt.Sprintf("the new version has %d %% of the traffic", step.Weight))
+			x.reporter.Progress(fmt.Sprintf("the new version receives %d%% of the traffic", step.Weight))
 		}
 		if step.Live == "" || x.request.Undo != "" {
 			continue
@@ -226,12 +226,12 @@ func (f clusterGroup) Settle(ctx context.Context) events.Result {
 		if x.Fence.Before(x.request.Fence) {
 			x.Fence = x.request.Fence
 			if err := x.save(ctx); err != nil {
-				return driver.Unknown(ctx, "target_unavailable", "the worker was lost, and what it did is unknown: "+x.prefixClusterName(err).Error())
+				return driver.Unknown(ctx, "target_unavailable", "the worker was lost, and the deployment's state is unknown: "+x.prefixClusterName(err).Error())
 			}
 		}
 		if a := x.findAttempt(x.request.Attempt); a != nil {
 			if a != &x.Attempts[len(x.Attempts)-1] {
-				replaced := &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and a later deployment has replaced what it did"}
+				replaced := &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and a newer deployment has replaced its changes"}
 				return driver.WithServed(driver.Untouched(ctx, replaced), a.Served)
 			}
 			begun = append(begun, x)
@@ -240,7 +240,7 @@ func (f clusterGroup) Settle(ctx context.Context) events.Result {
 	if !known || len(begun) < len(f) { // nothing changes until all clusters have recorded the attempt
 		return f.rollBack(ctx, begun, &deploy.Failure{Code: "not_started", Message: "the worker was lost before it changed anything", Retryable: true})
 	}
-	f[0].reporter.Progress("going on where a lost worker has stopped")
+	f[0].reporter.Progress("resuming the deployment of a lost worker")
 	return f.finishAttempt(ctx, true)
 }
 

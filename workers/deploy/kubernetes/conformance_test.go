@@ -37,7 +37,7 @@ spec:
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	if os.Getenv("PENSTOCK_LONG") == "" {
-		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
+		t.Skip("slow test; set PENSTOCK_LONG=1 to run it")
 	}
 	for name, route := range map[string]string{"by the number of pods": "", "by a gateway": shopRoute} {
 		t.Run(name, func(t *testing.T) {

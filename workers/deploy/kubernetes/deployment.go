@@ -47,7 +47,7 @@ func (x *clusterDeployment) planAttempt(ctx context.Context) (attempt, error) {
 		if live != nil {
 			current = events.ShortArtifact(live.Artifact)
 		}
-		return a, &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("there is %s instead of %s, which should be rolled back; a person must decide", current, events.ShortArtifact(r.Undo))}
+		return a, &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s is live instead of %s, which was to be rolled back; check the environment and resolve this manually", current, events.ShortArtifact(r.Undo))}
 	case r.Action != "":
 		a.Want = releaseState{}
 		return a, nil
@@ -73,7 +73,7 @@ func (x *clusterDeployment) planAttempt(ctx context.Context) (attempt, error) {
 		return a, nil
 	}
 	if live.Artifact == "" {
-		return a, &deploy.Failure{Code: "invalid_strategy", Message: fmt.Sprintf("environment %q: what runs there was not deployed by Penstock, so the strategy %s cannot tell the pods of two versions; deploy once with the strategy rolling", r.Environment, r.Strategy)}
+		return a, &deploy.Failure{Code: "invalid_strategy", Message: fmt.Sprintf("environment %q: the running version was not deployed by Penstock, so the %s strategy cannot distinguish old pods from new ones; deploy once with the rolling strategy", r.Environment, r.Strategy)}
 	}
 	if r.Step > 0 && r.Weight < 100 {
 		a.Want = releaseState{Live: now.Live, Beside: name, Weight: r.Weight}
@@ -99,7 +99,7 @@ func (x *clusterDeployment) findRollbackRelease(ctx context.Context, live *relea
 	if artifact == "" {
 		return "", nil
 	}
-	x.reporter.Note("the cluster no longer has the manifests of " + events.ShortArtifact(artifact) + "; those of now are used")
+	x.reporter.Note("the cluster no longer has the manifests of " + events.ShortArtifact(artifact) + "; using the current manifests")
 	return x.prepareRelease(ctx)
 }
 

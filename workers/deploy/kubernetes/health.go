@@ -42,7 +42,7 @@ func (x *clusterDeployment) waitForRollout(ctx context.Context, objects []*objec
 				return false, err
 			}
 			if existing == nil {
-				return false, &deploy.Failure{Code: "removed", Message: fmt.Sprintf("somebody removed %s during the deployment", keyOf(o)), Retryable: true}
+				return false, &deploy.Failure{Code: "removed", Message: fmt.Sprintf("%s was deleted during the deployment", keyOf(o)), Retryable: true}
 			}
 			if what := pendingReason(existing); what != "" {
 				left = append(left, fmt.Sprintf("%s: %s", keyOf(o), what))
@@ -79,7 +79,7 @@ func (x *clusterDeployment) waitForRollout(ctx context.Context, objects []*objec
 		}
 		t.Message += " (" + left[0] + ")"
 		if t.Output != "" {
-			x.reporter.Note("the last that it printed:")
+			x.reporter.Note("last container logs:")
 			x.reporter.Output(t.Output)
 		}
 		return false, &t.Failure
@@ -115,11 +115,11 @@ func pendingReason(o *object) string {
 	}
 	switch {
 	case o.GetKind() != "Pod" && intField(o, "status", "observedGeneration") < o.GetGeneration():
-		return "not begun"
+		return "not started"
 	case updated < want:
-		return fmt.Sprintf("%d of %d pods are new", updated, want)
+		return fmt.Sprintf("%d of %d pods are updated", updated, want)
 	case old > 0:
-		return fmt.Sprintf("%d old pods are left", old)
+		return fmt.Sprintf("%d old pods remain", old)
 	case ready < want:
 		return fmt.Sprintf("%d of %d pods are available", ready, want)
 	}
@@ -149,7 +149,7 @@ func replicaCounts(o *object) (want, ready int64) {
 func argoPendingReason(o *object) string {
 	seen, _, _ := unstructured.NestedString(o.Object, "status", "observedGeneration")
 	if n, err := strconv.ParseInt(seen, 10, 64); err != nil || n < o.GetGeneration() {
-		return "not begun"
+		return "not started"
 	}
 	phase, _, _ := unstructured.NestedString(o.Object, "status", "phase")
 	message, _, _ := unstructured.NestedString(o.Object, "status", "message")
@@ -157,7 +157,7 @@ func argoPendingReason(o *object) string {
 	if phase == "Healthy" || phase == "Paused" && len(steps) == 2 && intField(o, "status", "currentStepIndex") == 1 {
 		return ""
 	}
-	return strings.ToLower(cmp.Or(phase, "not begun")) + strings.TrimRight(": "+message, ": ")
+	return strings.ToLower(cmp.Or(phase, "not started")) + strings.TrimRight(": "+message, ": ")
 }
 
 // rolloutProblem is the reason that a workload is stuck.
@@ -177,7 +177,7 @@ func (x *clusterDeployment) diagnoseWorkload(ctx context.Context, o *object) (ro
 	status, _, _ := unstructured.NestedMap(o.Object, "status")
 	over := findCondition(status, "Progressing")["reason"] == "ProgressDeadlineExceeded" || isRollout(o) && status["phase"] == "Degraded"
 	if c := findCondition(status, "ReplicaFailure"); c["status"] == "True" {
-		t := newRolloutProblem("pods_refused", "the cluster makes no pods: %v", c["message"])
+		t := newRolloutProblem("pods_refused", "the cluster cannot create pods: %v", c["message"])
 		if strings.Contains(t.Message, "exceeded quota") {
 			t.Code = "quota"
 		}
@@ -191,7 +191,7 @@ func (x *clusterDeployment) diagnoseWorkload(ctx context.Context, o *object) (ro
 	slices.SortFunc(list, func(a, b object) int { // newest first
 		return b.GetCreationTimestamp().Compare(a.GetCreationTimestamp().Time)
 	})
-	t := newRolloutProblem("never_healthy", "nothing has changed for %s", x.HealthTimeout)
+	t := newRolloutProblem("never_healthy", "no progress for %s", x.HealthTimeout)
 	t.causeUnknown = true
 	for _, p := range list {
 		status, _, _ := unstructured.NestedMap(p.Object, "status")
@@ -202,7 +202,7 @@ func (x *clusterDeployment) diagnoseWorkload(ctx context.Context, o *object) (ro
 	}
 	if len(list) == 0 {
 		if event, err := x.latestWarning(ctx, o); err == nil && event != "" {
-			t = newRolloutProblem("pods_refused", "the cluster makes no pods: %s", event)
+			t = newRolloutProblem("pods_refused", "the cluster cannot create pods: %s", event)
 		}
 	}
 	t.terminal = over
@@ -224,7 +224,7 @@ func (x *clusterDeployment) listPods(ctx context.Context, o *object) ([]object, 
 // diagnosePod determines why a pod is not ready.
 func (x *clusterDeployment) diagnosePod(ctx context.Context, p *object, status map[string]any) (rolloutProblem, error) {
 	if c := findCondition(status, "PodScheduled"); c["status"] == "False" {
-		return newRolloutProblem("no_node", "no node takes pod %s: %v", p.GetName(), c["message"]), nil
+		return newRolloutProblem("no_node", "cannot schedule pod %s: %v", p.GetName(), c["message"]), nil
 	}
 	for _, field := range []string{"initContainerStatuses", "containerStatuses"} {
 		list, _, _ := unstructured.NestedSlice(status, field)
@@ -236,7 +236,7 @@ func (x *clusterDeployment) diagnosePod(ctx context.Context, p *object, status m
 		}
 	}
 	event, err := x.latestWarning(ctx, p)
-	t := newRolloutProblem("never_healthy", "pod %s is not ready: %s", p.GetName(), cmp.Or(event, "the cluster does not say why"))
+	t := newRolloutProblem("never_healthy", "pod %s is not ready: %s", p.GetName(), cmp.Or(event, "the cluster reports no reason"))
 	t.causeUnknown = event == ""
 	return t, err
 }
@@ -253,11 +253,11 @@ func (x *clusterDeployment) diagnoseContainer(ctx context.Context, p *object, c 
 	var t rolloutProblem
 	switch {
 	case slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull", "RegistryUnavailable"}, reason):
-		t = newRolloutProblem("image_unavailable", "pod %s does not get its image: %s", p.GetName(), cmp.Or(message, fmt.Sprintf("%s %v", reason, c["image"])))
+		t = newRolloutProblem("image_unavailable", "pod %s cannot pull its image: %s", p.GetName(), cmp.Or(message, fmt.Sprintf("%s %v", reason, c["image"])))
 	case reason == "CreateContainerConfigError" || reason == "CreateContainerError" || reason == "RunContainerError":
 		t = newRolloutProblem("start_failed", "container %v of pod %s cannot start: %s", c["name"], p.GetName(), cmp.Or(message, reason))
 	case len(ended) > 0 && ended["exitCode"] != int64(0):
-		t = newRolloutProblem("crashed", "container %v of pod %s ended with exit code %v (%v) and %v restarts", c["name"], p.GetName(), ended["exitCode"], ended["reason"], c["restartCount"])
+		t = newRolloutProblem("crashed", "container %v of pod %s exited with code %v (%v) after %v restarts", c["name"], p.GetName(), ended["exitCode"], ended["reason"], c["restartCount"])
 		t.Output = x.tailLogs(ctx, p, fmt.Sprint(c["name"]), reason == "CrashLoopBackOff")
 	default:
 		return t, false

@@ -92,7 +92,7 @@ func (x *clusterDeployment) runJob(ctx context.Context, o *object, release strin
 			return false, err
 		}
 		if existing == nil {
-			return false, &deploy.Failure{Code: "removed", Message: fmt.Sprintf("somebody removed %s while it ran", k), Retryable: true}
+			return false, &deploy.Failure{Code: "removed", Message: fmt.Sprintf("%s was deleted while it was running", k), Retryable: true}
 		}
 		if err := logs.streamNewPods(ctx, existing); err != nil {
 			return false, err
@@ -154,7 +154,7 @@ func (l *jobLogStreamer) streamContainer(ctx context.Context, p *object, contain
 		_, err = io.Copy(outputWriter{l.reporter}, from)
 	}
 	if err != nil && ctx.Err() == nil {
-		l.reporter.Note(fmt.Sprintf("what pod %s printed cannot be read: %s", p.GetName(), strings.TrimSpace(err.Error())))
+		l.reporter.Note(fmt.Sprintf("cannot read the logs of pod %s: %s", p.GetName(), strings.TrimSpace(err.Error())))
 	}
 }
 

@@ -93,7 +93,7 @@ func TestDeploy_ExplainsStuckRollout(t *testing.T) {
 	}
 	for name, test := range map[string]struct{ manifests, more, code, says string }{
 		"image": {ill(kubetest.PullFails), "", "image_unavailable", "Back-off pulling image"},
-		"crash": {ill(kubetest.Crashes), "", "crashed", "ended with exit code 1"},
+		"crash": {ill(kubetest.Crashes), "", "crashed", "exited with code 1"},
 		"probe": {ill(kubetest.Unready), "", "never_healthy", "is not ready: Readiness probe failed: database is down (Deployment shop: 1 of 2 pods are"},
 		"node":  {strings.Replace(shopManifests, "      containers:", "      nodeSelector: {disk: fast}\n      containers:", 1), "", "no_node", "didn't match Pod's node affinity/selector"},
 		"quota": {shopManifests, "apiVersion: v1\nkind: ResourceQuota\nmetadata: {name: few}\nspec: {hard: {pods: '2'}}\n", "quota", "exceeded quota: few"},
@@ -162,7 +162,7 @@ func TestSettle_ResumesAfterLostWorker(t *testing.T) {
 	job := s.newJob(rollingInputs(v2))
 	ctx, lose := context.WithCancelCause(t.Context())
 	job.Progress = func(line string) {
-		if strings.Contains(line, "are new") {
+		if strings.Contains(line, "are updated") {
 			lose(workers.ErrStale)
 		}
 	}
@@ -209,7 +209,7 @@ func TestDeploy_IsolatesEnvironmentsInNamespace(t *testing.T) {
 	s.environment = "production"
 	s.writeManifest("shop.yaml", shopManifests)
 	s.restartWorker("another")
-	if e := s.mustFail(rollingInputs(v2)); e.Code != "owned_by_others" || !strings.Contains(e.Message, "another installation") {
+	if e := s.mustFail(rollingInputs(v2)); e.Code != "owned_by_others" || !strings.Contains(e.Message, "another Penstock installation") {
 		t.Errorf("%+v", e)
 	}
 }

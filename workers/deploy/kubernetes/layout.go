@@ -118,7 +118,7 @@ func (l *trafficLayout) addCanary() error {
 		}
 	}
 	if !added {
-		return &deploy.Failure{Code: "invalid_strategy", Message: "the manifests have no Deployment with the image and a Service that finds its pods, so there is no traffic to share out; use the strategy rolling"}
+		return &deploy.Failure{Code: "invalid_strategy", Message: "cannot split traffic: the manifests have no Deployment with the image and a Service that selects its pods; use the rolling strategy"}
 	}
 	return nil
 }

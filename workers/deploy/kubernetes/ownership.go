@@ -67,13 +67,13 @@ func (s envScope) checkOwnership(o *object, fence events.Fence) error {
 	if !s.ownsObject(o) {
 		whose := fmt.Sprintf("environment %q", o.GetAnnotations()[annotationEnvironment])
 		if o.GetAnnotations()[annotationInstallation] != s.installation {
-			whose += " of another installation of Penstock"
+			whose += " of another Penstock installation"
 		}
 		at := strings.ToLower(o.GetKind()) + "/" + o.GetName()
 		if o.GetNamespace() != "" {
 			at = "-n " + o.GetNamespace() + " " + at
 		}
-		return &deploy.Failure{Code: "owned_by_others", Message: fmt.Sprintf("%s belongs to %s; give it another name or namespace, or remove it there; to take it over: kubectl annotate %s %s-", keyOf(o), whose, at, annotationInstallation)}
+		return &deploy.Failure{Code: "owned_by_others", Message: fmt.Sprintf("%s belongs to %s; use another name or namespace, or remove it from that environment; to take it over, run: kubectl annotate %s %s-", keyOf(o), whose, at, annotationInstallation)}
 	}
 	var has events.Fence
 	fmt.Sscanf(o.GetAnnotations()[annotationFence], "%d.%d", &has.Grant, &has.Version)

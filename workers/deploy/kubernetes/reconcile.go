@@ -215,7 +215,7 @@ func (x *clusterDeployment) prune(ctx context.Context, a releaseState, objects [
 		case existing == nil || !x.ownsObject(existing):
 			continue
 		case slices.Contains(neverPrunedKinds, k.Kind):
-			x.reporter.Note(k.String() + " is no longer in the manifests, and stays")
+			x.reporter.Note(k.String() + " is no longer in the manifests but was not deleted")
 			continue
 		}
 		if err := x.checkOwnership(existing, x.request.Fence); err != nil {
@@ -233,7 +233,7 @@ func (x *clusterDeployment) prune(ctx context.Context, a releaseState, objects [
 	defer cancel()
 	for _, k := range gone {
 		if err := x.cluster.waitForDeletion(ending, k); err != nil && ctx.Err() == nil {
-			x.reporter.Note(k.String() + " still ends")
+			x.reporter.Note(k.String() + " is still terminating")
 		}
 	}
 	return ctx.Err()
@@ -247,7 +247,7 @@ func (x *clusterDeployment) waitForRouteAccepted(ctx context.Context, o *object)
 		if err != nil || existing == nil {
 			return false, err
 		}
-		why := "no gateway has answered"
+		why := "no gateway has responded"
 		parents, _, _ := unstructured.NestedSlice(existing.Object, "status", "parents")
 		taken := len(parents) > 0
 		for _, p := range parents {
@@ -260,7 +260,7 @@ func (x *clusterDeployment) waitForRouteAccepted(ctx context.Context, o *object)
 			}
 		}
 		if !taken && time.Now().After(limit) {
-			return false, &deploy.Failure{Code: "route_refused", Message: fmt.Sprintf("%s did not get its shares within %s: %s", keyOf(o), x.HealthTimeout, why), Retryable: true}
+			return false, &deploy.Failure{Code: "route_refused", Message: fmt.Sprintf("the traffic weights of %s were not accepted within %s: %s", keyOf(o), x.HealthTimeout, why), Retryable: true}
 		}
 		return taken, nil
 	})

@@ -76,7 +76,7 @@ func (s envScope) recordKey(namespace string) objectKey {
 }
 
 // errStale means that a newer task has reached the environment.
-var errStale = &deploy.Failure{Code: "stale_fence", Message: "a later deployment has come to the environment"}
+var errStale = &deploy.Failure{Code: "stale_fence", Message: "superseded by a newer deployment to the environment"}
 
 // recordStore holds an environmentRecord and persists it in a Secret.
 type recordStore struct {
@@ -100,7 +100,7 @@ func (m *recordStore) reload(ctx context.Context) error {
 		m.resourceVersion = o.GetResourceVersion()
 		text, _, _ := unstructured.NestedString(o.Object, "data", "record")
 		if err = decodeRecord(text, &m.environmentRecord); err != nil {
-			err = fmt.Errorf("secret %s in namespace %s cannot be read: %w", m.secretKey.Name, m.secretKey.Namespace, err)
+			err = fmt.Errorf("cannot read secret %s in namespace %s: %w", m.secretKey.Name, m.secretKey.Namespace, err)
 		}
 	}
 	if m.Releases == nil {
@@ -117,7 +117,7 @@ func (m *recordStore) save(ctx context.Context) error {
 		return err
 	}
 	if size := base64.StdEncoding.DecodedLen(len(text)); size > maxRecordSize {
-		return &deploy.Failure{Code: "manifests_too_large", Message: fmt.Sprintf("the manifests of the last releases have %d KB when they are compressed, and the cluster keeps %d KB; leave out large definitions that change rarely", size/1000, maxRecordSize/1000)}
+		return &deploy.Failure{Code: "manifests_too_large", Message: fmt.Sprintf("the manifests of recent releases take %d KB compressed, but the cluster can store only %d KB; leave out large definitions that rarely change", size/1000, maxRecordSize/1000)}
 	}
 	o := m.secretKey.newObject()
 	o.SetLabels(map[string]string{labelEnvironment: labelValue(m.environment), labelRole: "record"})

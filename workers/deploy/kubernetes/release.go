@@ -71,7 +71,7 @@ func (s *manifestSource) buildRelease(ctx context.Context, namespace string) (*r
 	}
 	if !found && (s.Image != "" || isImage(s.request.Artifact)) {
 		slices.Sort(seen)
-		return nil, manifestErrorf("no container in %s has the image %s; there are: %s; name the one that is deployed with image in the target", s.displayPath(),
+		return nil, manifestErrorf("no container in %s uses image %s (found: %s); set image in the target to the one to deploy", s.displayPath(),
 			cmp.Or(s.Image, driver.Untagged(s.request.Artifact)), cmp.Or(strings.Join(slices.Compact(seen), ", "), "none"))
 	}
 	if secretObject != nil {

@@ -45,10 +45,10 @@ func parseConfig(r deploy.Request) (config, error) {
 
 func (c config) validate() (errs []error) {
 	if c.Context != "" && c.Contexts != nil {
-		errs = append(errs, errors.New("context and contexts: give one of them"))
+		errs = append(errs, errors.New("set either context or contexts, not both"))
 	}
 	if c.Repository != "" && (c.Commit == "" || !filepath.IsLocal(filepath.Join(".", c.Path))) {
-		errs = append(errs, errors.New("repository: give the commit, tag or branch as well, and in path a folder or file of the repository"))
+		errs = append(errs, errors.New("repository: also set commit to a commit, tag or branch, and path to a directory or file inside the repository"))
 	}
 	if c.Instances < 0 || c.HealthTimeout < 0 || c.Bake < 0 || c.Drain < 0 {
 		errs = append(errs, errors.New("instances, healthTimeout, bake and drain must not be negative"))
@@ -56,7 +56,7 @@ func (c config) validate() (errs []error) {
 	others := c.Settings
 	others.Instances, others.Env, others.HealthTimeout, others.Bake, others.Drain, others.Preview = 0, nil, 0, 0, 0, ""
 	if !reflect.DeepEqual(others, deploy.Settings{}) {
-		errs = append(errs, errors.New("args, health, healthCommand and sticky: not possible; the manifests say how pods run and what their probes are"))
+		errs = append(errs, errors.New("args, health, healthCommand and sticky are not supported; configure pods and their probes in the manifests"))
 	}
 	return errs
 }

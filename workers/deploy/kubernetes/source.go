@@ -55,7 +55,7 @@ func (s *manifestSource) readObjects(ctx context.Context) ([]*object, error) {
 		objects = append(objects, found...)
 	}
 	if len(objects) == 0 {
-		return nil, manifestErrorf("there are no manifests in %s", s.displayPath())
+		return nil, manifestErrorf("no manifests found in %s", s.displayPath())
 	}
 	slices.SortStableFunc(objects, func(a, b *object) int { return strings.Compare(keyOf(a).String(), keyOf(b).String()) }) // map iteration order is random
 	return objects, nil
@@ -85,7 +85,7 @@ func (s *manifestSource) fetchManifests(ctx context.Context) (string, error) {
 		}
 		return s.resolveInside(dir)
 	case isImage(s.request.Artifact) && s.Path == "":
-		return "", driver.Invalid(s.request, "kubernetes", errors.New("say in path where the manifests of the image are, and in repository and commit if it is not on the worker's host"))
+		return "", driver.Invalid(s.request, "kubernetes", errors.New("set path to the location of the image's manifests, and also repository and commit if they are not on the worker's host"))
 	case isImage(s.request.Artifact) || filepath.IsAbs(s.Path):
 		return filepath.Abs(s.Path) // relative to the worker's working directory
 	}
@@ -123,7 +123,7 @@ func (s *manifestSource) resolveInside(dir string) (string, error) {
 	}
 	defer root.Close()
 	if _, err := root.Stat(filepath.Join(".", s.Path)); err != nil {
-		return "", manifestErrorf("there is no %s: %v", s.displayPath(), errors.Unwrap(err))
+		return "", manifestErrorf("cannot find %s: %v", s.displayPath(), errors.Unwrap(err))
 	}
 	return filepath.Join(dir, s.Path), nil
 }
@@ -145,7 +145,7 @@ func isGzip(path string) bool {
 func (s *manifestSource) renderManifests(ctx context.Context, path string) (map[string][]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
-		return nil, manifestErrorf("there is no %s: %v", s.displayPath(), errors.Unwrap(err))
+		return nil, manifestErrorf("cannot find %s: %v", s.displayPath(), errors.Unwrap(err))
 	}
 	has := func(names ...string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { _, err := os.Stat(filepath.Join(path, name)); return err == nil })
