@@ -87,7 +87,7 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 		attempt, _ := job.With["attempt"].(string)
 		if attempt == "" {
 			return events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "no_attempt",
-				Message: "the status task names no attempt (with.attempt)"}}
+				Message: "with.attempt is required for a status task"}}
 		}
 		r.Attempt = attempt
 		return driver.Settle(ctx, r, to)
@@ -125,15 +125,15 @@ func checkArtifacts(r Request, e *events.TaskEnvironment) error {
 func (h *handler) driverFor(e *events.TaskEnvironment, state string) (Driver, map[string]any, error) {
 	known := strings.Join(slices.Sorted(maps.Keys(h.drivers)), ", ")
 	if e == nil {
-		return nil, nil, fmt.Errorf("task %s names no environment; a deployment needs an environment with a target (%s)", state, known)
+		return nil, nil, fmt.Errorf("task %s has no environment; a deployment requires an environment with a target (%s)", state, known)
 	}
 	names := slices.Sorted(maps.Keys(e.Target))
 	if len(names) != 1 {
-		return nil, nil, fmt.Errorf("environment %q: its target must have exactly one of these keys: %s; it has %d", e.Name, known, len(names))
+		return nil, nil, fmt.Errorf("environment %q: the target must have exactly one of the keys %s, but has %d", e.Name, known, len(names))
 	}
 	d, ok := h.drivers[names[0]]
 	if !ok {
-		return nil, nil, fmt.Errorf("environment %q: target %q is not known to this worker; it knows: %s", e.Name, names[0], known)
+		return nil, nil, fmt.Errorf("environment %q: this worker does not support target %q; supported targets: %s", e.Name, names[0], known)
 	}
 	switch conf := e.Target[names[0]].(type) {
 	case nil:

@@ -25,7 +25,7 @@ type Reader interface {
 // Match counts the matches of a pattern in the output of an artifact, and of the other
 // artifacts in an environment.
 func Match(ctx context.Context, drivers map[string]Driver, e *events.TaskEnvironment, artifact, pattern string, window time.Duration) (Matches, error) {
-	reader, r, err := analysisDriver[Reader](drivers, e, artifact, "keeps nothing that is printed")
+	reader, r, err := analysisDriver[Reader](drivers, e, artifact, "does not collect logs")
 	if err != nil {
 		return Matches{}, err
 	}

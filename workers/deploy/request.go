@@ -120,20 +120,20 @@ func (s Settings) Complete() (Settings, error) {
 		errs = append(errs, fmt.Errorf("instances: %d is not between 1 and 100", s.Instances))
 	}
 	if s.Health != HealthTCP && !strings.HasPrefix(s.Health, "/") {
-		errs = append(errs, fmt.Errorf("health: %q is neither a path that starts with / nor %q", s.Health, HealthTCP))
+		errs = append(errs, fmt.Errorf("health: %q must be a path that starts with /, or %q", s.Health, HealthTCP))
 	}
 	if s.HealthTimeout < 0 || s.Bake < 0 || s.Drain < 0 {
 		errs = append(errs, errors.New("healthTimeout, bake and drain must not be negative"))
 	}
 	if name, value, ok := strings.Cut(s.Preview, ":"); s.Preview != "" && (!ok || strings.TrimSpace(name) == "" || strings.TrimSpace(value) == "") {
-		errs = append(errs, fmt.Errorf("preview: %q is not a header with a value, such as \"X-Preview: yes\"", s.Preview))
+		errs = append(errs, fmt.Errorf("preview: %q must be a header with a value, such as \"X-Preview: yes\"", s.Preview))
 	}
 	if s.HealthCommand != nil && (len(s.HealthCommand) == 0 || s.HealthCommand[0] == "") {
-		errs = append(errs, errors.New("healthCommand: it names no program"))
+		errs = append(errs, errors.New("healthCommand: the program name is empty"))
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Env)) {
 		if name == "" || strings.ContainsAny(name, "=\x00") || strings.Contains(s.Env[name], "\x00") {
-			errs = append(errs, fmt.Errorf("env: %q is not a valid name for an environment variable", name))
+			errs = append(errs, fmt.Errorf("env: %q is not a valid environment variable name", name))
 		}
 	}
 	return s, errors.Join(errs...)
@@ -221,7 +221,7 @@ func (r *Request) readKeep(keep []string, artifacts map[string]string) (errs []e
 		}
 	}
 	if !listed && r.Undo == "" {
-		errs = append(errs, errors.New("with.artifact: it must be one of with.artifacts whose name is not in with.keep"))
+		errs = append(errs, errors.New("with.artifact: must be one of with.artifacts whose name is not in with.keep"))
 	}
 	return errs
 }

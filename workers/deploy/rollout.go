@@ -73,7 +73,7 @@ func Run(ctx context.Context, s Strategy, target Target, release Release, to Rep
 	}
 	if r.committed {
 		if err != nil { // the release is live, so a cleanup error does not fail the deployment
-			to.Note("clearing away after the deployment: " + err.Error())
+			to.Note("cleanup after the deployment failed: " + err.Error())
 		}
 		return successResult(release, previous.Release.Artifact, release.Settings.Instances)
 	}
@@ -84,7 +84,7 @@ func Run(ctx context.Context, s Strategy, target Target, release Release, to Rep
 }
 
 func (r *Rollout) prepareAndApply(ctx context.Context, s Strategy) error {
-	r.Undo("forget the prepared release", func(ctx context.Context) error { return r.Forgo(ctx, r.Release) })
+	r.Undo("discard the prepared release", func(ctx context.Context) error { return r.Forgo(ctx, r.Release) })
 	if err := r.Prepare(ctx, r.Release); err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (r *Rollout) fail(ctx context.Context, err error) events.Result {
 	r.Progress(result.Error.Message)
 	if undoErr := r.undoAll(ctx); undoErr != nil {
 		result = events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "undo_failed",
-			Message: fmt.Sprintf("%s; the rollback failed too: %v; check the environment before the next deployment", result.Error.Message, undoErr)}}
+			Message: fmt.Sprintf("%s; the rollback also failed: %v; check the environment before the next deployment", result.Error.Message, undoErr)}}
 	} else {
 		result.Facts = map[string]any{FactUndone: true}
 	}

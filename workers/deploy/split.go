@@ -47,7 +47,7 @@ func (c canary) Apply(ctx context.Context, r *Rollout) error {
 		return err
 	}
 	before := splitWeights(live, isLive, green, share)
-	r.Undo("give the traffic back", func(ctx context.Context) error { return r.Weights(ctx, before) })
+	r.Undo("restore the traffic weights", func(ctx context.Context) error { return r.Weights(ctx, before) })
 	if c.weight == 100 {
 		if err := promote(ctx, r, green, "the new version"); err != nil || !isLive {
 			return err
@@ -61,7 +61,7 @@ func (c canary) Apply(ctx context.Context, r *Rollout) error {
 	if err := setWeights(ctx, splitWeights(live, isLive, green, c.weight)); err != nil {
 		return err
 	}
-	r.Progress(fmt.Sprintf("the new version has %d %% of the traffic", c.weight))
+	r.Progress(fmt.Sprintf("the new version receives %d%% of the traffic", c.weight))
 	if err := r.Verify(ctx, green); err != nil {
 		r.reportLastOutput("the new version", err)
 		return err
@@ -76,7 +76,7 @@ func (c canary) Apply(ctx context.Context, r *Rollout) error {
 	return nil
 }
 
-var errNoSplit = &Failure{Code: "invalid_target", Message: "this target cannot split traffic; use a target that can, or the strategy blue-green"}
+var errNoSplit = &Failure{Code: "invalid_target", Message: "this target cannot split traffic; use another target or the blue-green strategy"}
 
 // instances returns how many of n instances the canary's weight needs.
 func (c canary) instances(n int) int { return max(1, (n*c.weight+99)/100) }
@@ -99,7 +99,7 @@ func (r *Rollout) resize(ctx context.Context, target Splitter, g Running, n int)
 	if had == n {
 		return nil
 	}
-	r.Undo("bring back its number of instances", func(ctx context.Context) error { return target.Scale(ctx, g.Group, had) })
+	r.Undo("restore the instance count", func(ctx context.Context) error { return target.Scale(ctx, g.Group, had) })
 	return target.Scale(ctx, g.Group, n)
 }
 
@@ -107,7 +107,7 @@ func (r *Rollout) resize(ctx context.Context, target Splitter, g Running, n int)
 // restores the canary.
 func (r *Rollout) evictCanary(ctx context.Context, target Splitter, beside, live Running, isLive bool, share int) error {
 	stopped := false
-	r.Undo("bring back what stood beside the live release", func(ctx context.Context) error {
+	r.Undo("restore the previous canary", func(ctx context.Context) error {
 		return r.restoreCanary(ctx, target, beside, share, stopped)
 	})
 	if err := r.routeAllToLive(ctx, target, live, isLive); err != nil {
@@ -185,7 +185,7 @@ func (rolling) Apply(ctx context.Context, r *Rollout) error {
 		return err
 	}
 	had, want := old.Release.Settings.Instances, r.Release.Settings.Instances
-	r.Undo("give the traffic back", func(ctx context.Context) error {
+	r.Undo("restore the traffic weights", func(ctx context.Context) error {
 		return errors.Join(target.Scale(ctx, old.Group, had), r.Weights(ctx, map[Group]int{old.Group: 100}))
 	})
 	for n := 1; n < want; n++ {
@@ -200,7 +200,7 @@ func (rolling) Apply(ctx context.Context, r *Rollout) error {
 			r.reportLastOutput("the new version", err)
 			return err
 		}
-		r.Progress(fmt.Sprintf("%d of %d instances are new", n+1, want))
+		r.Progress(fmt.Sprintf("%d of %d instances updated", n+1, want))
 	}
 	if err := promote(ctx, r, fresh, "the new version"); err != nil {
 		return err

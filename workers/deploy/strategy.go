@@ -39,7 +39,7 @@ func (blueGreen) Apply(ctx context.Context, r *Rollout) error {
 	if live {
 		shares[blue.Group] = 100
 	}
-	r.Undo("give the traffic back", func(ctx context.Context) error { return r.Weights(ctx, shares) })
+	r.Undo("restore the traffic weights", func(ctx context.Context) error { return r.Weights(ctx, shares) })
 	if err := promote(ctx, r, green, "green"); err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (recreate) Apply(ctx context.Context, r *Rollout) error {
 		return err
 	}
 	if live {
-		r.Undo("start the old release again", func(ctx context.Context) error { return restart(ctx, r, old) })
+		r.Undo("restart the old release", func(ctx context.Context) error { return restart(ctx, r, old) })
 		if err := r.expose(ctx, nil); err != nil {
 			return err
 		}
@@ -72,14 +72,14 @@ func (recreate) Apply(ctx context.Context, r *Rollout) error {
 	if err != nil {
 		return err
 	}
-	r.Undo("take the traffic away", func(ctx context.Context) error { return r.Weights(ctx, nil) })
+	r.Undo("stop routing traffic", func(ctx context.Context) error { return r.Weights(ctx, nil) })
 	return promote(ctx, r, group, "new")
 }
 
 // reportLastOutput reports the last output of a release that failed.
 func (r *Rollout) reportLastOutput(name string, err error) {
 	if f, ok := errors.AsType[*Failure](err); ok && f.Output != "" {
-		r.Note("the last that " + name + " printed:")
+		r.Note("last output of " + name + ":")
 		r.Output(f.Output)
 	}
 }
@@ -89,7 +89,7 @@ func promote(ctx context.Context, r *Rollout, g Group, name string) error {
 	if err := r.expose(ctx, map[Group]int{g: 100}); err != nil {
 		return err
 	}
-	r.Progress("switched 100 % to " + name)
+	r.Progress("switched 100% of the traffic to " + name)
 	if err := r.Verify(ctx, g); err != nil {
 		r.reportLastOutput(name, err)
 		return err
@@ -104,7 +104,7 @@ func promote(ctx context.Context, r *Rollout, g Group, name string) error {
 func retire(ctx context.Context, r *Rollout, old Running, name string) error {
 	ctx = context.WithoutCancel(ctx)
 	err := drainAndStop(ctx, r, old.Group)
-	r.Progress(fmt.Sprintf("%s, %s, drained and stopped", name, events.ShortArtifact(old.Release.Artifact)))
+	r.Progress(fmt.Sprintf("drained and stopped %s (%s)", name, events.ShortArtifact(old.Release.Artifact)))
 	return err
 }
 
@@ -130,6 +130,6 @@ func restart(ctx context.Context, r *Rollout, old Running) error {
 	if err := r.Weights(ctx, map[Group]int{g: 100}); err != nil {
 		return err
 	}
-	r.Progress("the old release, " + events.ShortArtifact(old.Release.Artifact) + ", is live again")
+	r.Progress("the old release (" + events.ShortArtifact(old.Release.Artifact) + ") is live again")
 	return errors.Join(health, r.Target.Commit(ctx, g))
 }

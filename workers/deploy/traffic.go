@@ -36,7 +36,7 @@ type Watcher interface {
 
 // Watch queries an environment's router for the metrics of an artifact.
 func Watch(ctx context.Context, drivers map[string]Driver, e *events.TaskEnvironment, artifact string, window time.Duration) (Seen, error) {
-	w, r, err := analysisDriver[Watcher](drivers, e, artifact, "has no router that counts")
+	w, r, err := analysisDriver[Watcher](drivers, e, artifact, "has no router to collect metrics")
 	if err != nil {
 		return Seen{}, err
 	}
@@ -53,9 +53,9 @@ func analysisDriver[D Driver](drivers map[string]Driver, e *events.TaskEnvironme
 	able, ok := driver.(D)
 	switch {
 	case !ok:
-		err = fmt.Errorf("environment %q: its target %s; use another provider of metrics", e.Name, lacks)
+		err = fmt.Errorf("environment %q: the target %s; use another metrics provider", e.Name, lacks)
 	case artifact == "":
-		err = errors.New("the artifact to look at is not given")
+		err = errors.New("no artifact to analyze was specified")
 	}
 	return able, Request{Environment: e.Name, Artifact: artifact, Target: conf}, err
 }

@@ -26,12 +26,12 @@ func Undo(ctx context.Context, s Strategy, target Target, release Release, undo 
 	case err != nil:
 		return failWithoutChanges("deploy_failed", err.Error(), true)
 	case ok == (release.Artifact != "") && sameArtifact(there, release.Artifact):
-		to.Note("nothing is to be undone: what it brings back is live")
+		to.Note("nothing to roll back: the previous version is already live")
 		return successResult(release, undo, live.Release.Settings.Instances)
 	case !ok:
-		return failWithoutChanges(CodeNotOurs, fmt.Sprintf("nothing is live, so %s cannot be rolled back; a person must decide", events.ShortArtifact(undo)), false)
+		return failWithoutChanges(CodeNotOurs, fmt.Sprintf("cannot roll back %s because nothing is live; check the environment and resolve this manually", events.ShortArtifact(undo)), false)
 	case !sameArtifact(there, undo):
-		return failWithoutChanges(CodeNotOurs, fmt.Sprintf("%s is live instead of %s, which should be rolled back; a person must decide", events.ShortArtifact(there), events.ShortArtifact(undo)), false)
+		return failWithoutChanges(CodeNotOurs, fmt.Sprintf("%s is live instead of %s, which was to be rolled back; check the environment and resolve this manually", events.ShortArtifact(there), events.ShortArtifact(undo)), false)
 	case release.Artifact == "":
 		return removeLive(ctx, target, live, to)
 	}
@@ -41,21 +41,21 @@ func Undo(ctx context.Context, s Strategy, target Target, release Release, undo 
 // removeCanary routes all traffic to the live release and stops the canary.
 func removeCanary(ctx context.Context, target Splitter, beside, live Running, isLive bool, share int, to Reporter) events.Result {
 	r := &Rollout{Target: target, Reporter: to, Release: Release{Settings: beside.Release.Settings}}
-	r.Undo("give the traffic back", func(ctx context.Context) error { return r.restoreCanary(ctx, target, beside, share, false) })
+	r.Undo("restore the traffic weights", func(ctx context.Context) error { return r.restoreCanary(ctx, target, beside, share, false) })
 	if err := r.routeAllToLive(ctx, target, live, isLive); err != nil {
 		return r.fail(ctx, err)
 	}
 	if err := drainAndStop(context.WithoutCancel(ctx), r, beside.Group); err != nil {
-		to.Note("clearing away after the undo: " + err.Error())
+		to.Note("cleanup after the rollback failed: " + err.Error())
 	}
-	r.Progress("took " + events.ShortArtifact(beside.Release.Artifact) + " away; the live release has all of the traffic")
+	r.Progress("removed " + events.ShortArtifact(beside.Release.Artifact) + "; the live release receives all traffic")
 	return successResult(live.Release, beside.Release.Artifact, live.Release.Settings.Instances)
 }
 
 // removeLive stops the live release and leaves nothing live.
 func removeLive(ctx context.Context, target Target, live Running, to Reporter) events.Result {
 	r := &Rollout{Target: target, Reporter: to, Release: Release{Settings: live.Release.Settings}}
-	r.Undo("give the traffic back", func(ctx context.Context) error { return r.Weights(ctx, map[Group]int{live.Group: 100}) })
+	r.Undo("restore the traffic weights", func(ctx context.Context) error { return r.Weights(ctx, map[Group]int{live.Group: 100}) })
 	err := r.expose(ctx, nil)
 	if err == nil {
 		err = ctx.Err() // the last point at which cancellation takes effect
@@ -67,9 +67,9 @@ func removeLive(ctx context.Context, target Target, live Running, to Reporter) e
 		return r.fail(ctx, err)
 	}
 	if err := drainAndStop(context.WithoutCancel(ctx), r, live.Group); err != nil {
-		to.Note("clearing away after the undo: " + err.Error())
+		to.Note("cleanup after the rollback failed: " + err.Error())
 	}
-	r.Progress("took " + events.ShortArtifact(live.Release.Artifact) + " away; nothing is live")
+	r.Progress("removed " + events.ShortArtifact(live.Release.Artifact) + "; nothing is live")
 	return successResult(Release{}, live.Release.Artifact, 0)
 }
 

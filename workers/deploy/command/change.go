@@ -35,7 +35,7 @@ func (x *change) deploy(ctx context.Context) events.Result {
 		err = x.plan(ctx)
 	}
 	if err == nil && x.was != nil && x.request.Undo != "" && x.was.sameTraffic(x.want) && x.was.Beside.Equal(x.want.Beside) {
-		x.to.Note("nothing is to be undone: what it brings back is there")
+		x.to.Note("nothing to roll back: the previous version is already live")
 		return x.successResult(x.request.Undo)
 	}
 	if err == nil {
@@ -58,7 +58,7 @@ func (x *change) deploy(ctx context.Context) events.Result {
 		result = x.successResult(x.previous())
 	}
 	if err := x.state.endAttempt(x.request.Attempt, now, result); err != nil {
-		x.to.Note("this worker will not remember the deployment: " + err.Error())
+		x.to.Note("cannot save the deployment on this worker: " + err.Error())
 	}
 	return result
 }
@@ -86,14 +86,14 @@ func (x *change) plan(ctx context.Context) (err error) {
 	case listed.Live.Equal(x.version.Without(r.Keep)):
 		x.want = was
 	case !listed.Live.Has(r.Undo):
-		return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("there is %s instead of %s, which should be rolled back; a person must decide", was, events.ShortArtifact(r.Undo))}
+		return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("found %s instead of %s, which was to be rolled back; check the environment and resolve this manually", was, events.ShortArtifact(r.Undo))}
 	case len(x.Undo) == 0:
 		if name := droppedName(was.Live, x.version); name != "" {
-			return driver.Invalid(r, "command", fmt.Errorf("only the command undo can remove the artifact %s; add it, or remove the artifact by hand", name))
+			return driver.Invalid(r, "command", fmt.Errorf("removing artifact %s requires an undo command; add one, or remove the artifact manually", name))
 		}
 	}
 	if r.Removes() && r.Action == "" && x.state.previousUnknown(r.Undo) {
-		return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("nobody knows what was there before %s, so a person must decide; with the command status the target would tell", events.ShortArtifact(r.Undo))}
+		return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("the version before %s is unknown, so resolve this manually; add a status command so that the target can report it", events.ShortArtifact(r.Undo))}
 	}
 	return nil
 }
@@ -116,7 +116,7 @@ func (x *change) queryStatus(ctx context.Context) (commandOutput, error) {
 	case len(requested) > 1 && (!answer.Known || answer.Live[""] != "" || answer.Beside[""] != ""):
 		err = &deploy.Failure{Code: codeBadStatus, Message: fmt.Sprintf(`status must report each artifact by name in its last line, like {"artifacts": {%q: "sha256:…"}}`, x.primary)}
 	case !answer.Known:
-		err = &deploy.Failure{Code: codeBadStatus, Message: `status must print {"artifact": "sha256:…"} as its last line, with "" if nothing is there`}
+		err = &deploy.Failure{Code: codeBadStatus, Message: `status must print {"artifact": "sha256:…"} as its last line, with "" if nothing is deployed`}
 	}
 	return answer, err
 }
@@ -288,11 +288,11 @@ func (x *change) confirm(ctx context.Context) error {
 	}
 	now, err := x.queryStatus(ctx)
 	if err != nil {
-		x.to.Note("what is there was not confirmed: " + err.Error())
+		x.to.Note("cannot verify the deployment: " + err.Error())
 		return nil
 	}
 	if !x.matches(now.versions, x.want) {
-		return &deploy.Failure{Code: "not_there", Message: fmt.Sprintf("the commands ended well, but status says that there is %s instead of %s", now.versions, x.want)}
+		return &deploy.Failure{Code: "not_there", Message: fmt.Sprintf("the commands succeeded, but status reports %s instead of %s", now.versions, x.want)}
 	}
 	return nil
 }
@@ -305,7 +305,7 @@ func (x *change) restore(ctx context.Context, to versions, gone driver.Version, 
 	case len(undo) > 0:
 		err = x.modify(ctx, actionUndo, undo, to.Live, gone, nil)
 	case len(to.Live) == 0:
-		return fmt.Errorf("nothing was there before, and without the command undo nobody can take %s away", gone)
+		return fmt.Errorf("cannot remove %s: there is no previous version to restore and no undo command", gone)
 	default:
 		if err = x.runApply(ctx, to.Live, gone); err == nil {
 			err = x.runShift(ctx, to.Live, 100)
@@ -342,7 +342,7 @@ func (x *change) handleFailure(ctx context.Context, why error) (*versions, event
 
 func (x *change) rollBack(ctx context.Context) error {
 	if x.was == nil {
-		return errors.New("nobody knows what was there before; with the command status the target would tell")
+		return errors.New("the previous version is unknown; add a status command so that the target can report it")
 	}
 	if x.confirmRestored(ctx) {
 		x.served = false // status confirms that the commands changed nothing
@@ -362,10 +362,10 @@ func (x *change) rollBack(ctx context.Context) error {
 		return err
 	}
 	if name := droppedName(x.version, x.was.Live); name != "" && len(undo) == 0 && len(x.Status) == 0 {
-		return fmt.Errorf("the artifact %s may still be there, because the target has no command undo that removes it", name)
+		return fmt.Errorf("artifact %s may still be deployed because the target has no undo command to remove it", name)
 	}
 	if len(x.Status) > 0 && !x.confirmRestored(ctx) {
-		return fmt.Errorf("status does not say that %s is there again", x.was)
+		return fmt.Errorf("status does not report that %s was restored", x.was)
 	}
 	return nil
 }

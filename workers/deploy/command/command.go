@@ -93,7 +93,7 @@ func (x *change) Running(ctx context.Context) (info events.TargetInfo, err error
 		info.Instances, info.Healthy = x.instanceCount, x.instanceCount
 	}
 	if err == nil && len(now.Beside) > 0 {
-		err = errors.New("a canary is under way")
+		err = errors.New("a canary is in progress")
 	}
 	return info, err
 }

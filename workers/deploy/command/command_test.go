@@ -315,7 +315,7 @@ func TestUnknownPreviousVersionIsNotGuessed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "apply", "undo")
 	s.set("BROKEN", "0")
-	if r := s.do(t.Context(), s.job(deployInputs(v1))); r.Outcome != events.Inconclusive || !strings.Contains(r.Error.Message, "nobody knows what was there before") {
+	if r := s.do(t.Context(), s.job(deployInputs(v1))); r.Outcome != events.Inconclusive || !strings.Contains(r.Error.Message, "the previous version is unknown") {
 		t.Errorf("the first deployment fails: %s %+v", r.Outcome, r.Error)
 	}
 	s.mustDo(deployInputs(v1))
@@ -352,11 +352,11 @@ func TestCommandsRunInACheckout(t *testing.T) {
 func TestInvalidSettingsAreRejected(t *testing.T) {
 	t.Parallel()
 	for want, change := range map[string]func(target, with map[string]any){
-		"apply is missing":               func(target, _ map[string]any) { delete(target, "apply") },
+		"apply is required":              func(target, _ map[string]any) { delete(target, "apply") },
 		"a canary needs the command shi": func(_, with map[string]any) { with["strategy"] = "canary" },
 		"unknown field \"aply\"":         func(target, _ map[string]any) { target["aply"] = []any{"x"} },
 		"repository and commit must be":  func(target, _ map[string]any) { target["commit"] = "main" },
-		"only the command undo can":      func(_, with map[string]any) { with["action"] = "remove" },
+		"requires an undo command":       func(_, with map[string]any) { with["action"] = "remove" },
 		"deploy-tool is not installed":   func(target, _ map[string]any) { target["apply"] = []any{"deploy-tool"} },
 		"status must print":              func(target, _ map[string]any) { target["status"] = []any{"true"} },
 	} {

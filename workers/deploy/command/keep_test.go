@@ -36,7 +36,7 @@ func TestKeptName(t *testing.T) {
 	p.mustDo(p.with("web1", "worker1"))
 	p.hotfix("fix1")
 	job := p.job(keepWorker(p.with("web2", "worker1")))
-	if r := p.do(t.Context(), job); r.Error != nil || strings.Count(fmt.Sprint(job.Note), "worker stays at") != 1 {
+	if r := p.do(t.Context(), job); r.Error != nil || strings.Count(fmt.Sprint(job.Note), "leaving worker at") != 1 {
 		t.Fatalf("%+v\n%s", r.Error, job.Note)
 	}
 	p.wantInstalled("web2 fix1")

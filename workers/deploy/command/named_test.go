@@ -187,9 +187,9 @@ func TestRedeploy(t *testing.T) {
 	}
 	fileGone := redeploy(events.KindRollback, p.with("web1", ""))
 	fileGone.Artifacts = workertest.NewArtifacts()
-	for place, job := range map[string]*workers.Job{"artifact store": fileGone, "registry": redeploy(events.KindRollback, image(events.ArtifactDigest(v1)))} {
+	for place, job := range map[string]*workers.Job{"the artifact store": fileGone, "registry": redeploy(events.KindRollback, image(events.ArtifactDigest(v1)))} {
 		r := p.do(t.Context(), job)
-		if !undone(r) || r.Error.Code != "artifact_unavailable" || r.Error.Retryable || !strings.Contains(r.Error.Message, "is not in the "+place) {
+		if !undone(r) || r.Error.Code != "artifact_unavailable" || r.Error.Retryable || !strings.Contains(r.Error.Message, "not found in "+place) {
 			t.Errorf("%s: %s %+v", place, r.Outcome, r.Error)
 		}
 		p.wantInstalled("web2")

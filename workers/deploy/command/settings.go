@@ -39,15 +39,15 @@ func parseConfig(r deploy.Request) (config, error) {
 
 func (c config) validate(r deploy.Request) (errs []error) {
 	if len(c.Apply) == 0 {
-		errs = append(errs, errors.New("apply is missing: the program that brings an artifact, and its arguments"))
+		errs = append(errs, errors.New("apply is required; set it to the program that deploys an artifact, and its arguments"))
 	}
 	for _, command := range [][]string{c.Apply, c.Shift, c.Undo, c.Status} {
 		if len(command) > 0 && command[0] == "" {
-			errs = append(errs, errors.New("a command begins with the name of a program"))
+			errs = append(errs, errors.New("a command must start with a program name"))
 		}
 	}
 	if (c.Repository == "") != (c.Commit == "") {
-		errs = append(errs, errors.New("repository and commit must be given together"))
+		errs = append(errs, errors.New("repository and commit must be set together"))
 	}
 	if c.StopTimeout < 0 {
 		errs = append(errs, errors.New("stopTimeout must not be negative"))
@@ -57,7 +57,7 @@ func (c config) validate(r deploy.Request) (errs []error) {
 	case r.Undo == "" && why != "":
 		errs = append(errs, errors.New(why+"; "+hint))
 	case r.Removes() && len(c.Undo) == 0:
-		errs = append(errs, errors.New("only the command undo can leave nothing there; add it, or remove the application by hand"))
+		errs = append(errs, errors.New("removing the application requires an undo command; add one, or remove the application manually"))
 	}
 	return errs
 }

@@ -23,7 +23,7 @@ func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 	}
 	exposed := past != nil && past.Exposed
 	if len(x.Status) == 0 {
-		return driver.WithServed(driver.Unknown(ctx, "worker_lost", "the worker was lost, and the target has no command status that tells what is there; look, and then free the environment"), exposed)
+		return driver.WithServed(driver.Unknown(ctx, "worker_lost", "the worker was lost, and the target has no status command to report what is deployed; check the environment, then unlock it"), exposed)
 	}
 	var now commandOutput
 	err := x.prepare(ctx)
@@ -31,29 +31,29 @@ func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 		now, err = x.queryStatus(ctx)
 	}
 	if err != nil {
-		return driver.WithServed(driver.Unknown(ctx, "target_unavailable", "the worker was lost, and what is there is unknown: "+err.Error()), exposed)
+		return driver.WithServed(driver.Unknown(ctx, "target_unavailable", "the worker was lost, and the deployment's state is unknown: "+err.Error()), exposed)
 	}
 	if past == nil {
 		past = x.inferAttempt(now)
 	}
-	result := driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost in the middle: there is %s instead of %s; look, and then free the environment", now.versions, past.Want))
+	result := driver.Unknown(ctx, "half_deployed", fmt.Sprintf("the worker was lost mid-deployment: found %s instead of %s; check the environment, then unlock it", now.versions, past.Want))
 	there, served := &now.versions, exposed || x.withoutKept(now.versions).serves(x.resolveVersion(now.Live).Without(x.request.Keep))
 	switch {
 	case past.Was != nil && x.matches(now.versions, *past.Was):
-		result = driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "the worker was lost, and what was there before is there", Retryable: true})
+		result = driver.Untouched(ctx, &deploy.Failure{Code: "worker_lost", Message: "the worker was lost; the previous version is still deployed", Retryable: true})
 		served = past.Reverted
 	case past.Was != nil && x.matches(now.versions, past.Want):
 		x.was, x.want = past.Was, past.Want
 		result = x.successResult(x.previous())
 	case x.matches(now.versions, past.Want):
-		result = driver.Unknown(ctx, "worker_lost", fmt.Sprintf("the worker was lost; %s is there, but nobody knows what was there before; look, and then free the environment", now.versions))
+		result = driver.Unknown(ctx, "worker_lost", fmt.Sprintf("the worker was lost; %s is deployed, but the previous version is unknown; check the environment, then unlock it", now.versions))
 	default:
 		there = nil
 	}
 	result = driver.WithServed(result, served)
 	if ctx.Err() == nil && x.state.attempt(past.ID) != nil {
 		if err := x.state.endAttempt(past.ID, there, result); err != nil {
-			x.to.Note("this worker will not remember the deployment: " + err.Error())
+			x.to.Note("cannot save the deployment on this worker: " + err.Error())
 		}
 	}
 	return result

@@ -40,7 +40,7 @@ func (v versions) serves(version driver.Version) bool {
 func (v versions) String() string {
 	text := v.Live.String()
 	if len(v.Beside) > 0 {
-		text += fmt.Sprintf(" and, with %d %% of the traffic, %s", v.Weight, v.Beside)
+		text += fmt.Sprintf(" with canary %s at %d%%", v.Beside, v.Weight)
 	}
 	return text
 }
@@ -91,7 +91,7 @@ func (m *envState) open(ctx context.Context) (err error) {
 		return true, err
 	}); err != nil {
 		if ctx.Err() != nil {
-			return fmt.Errorf("another deployment to the environment goes on: %w", err)
+			return fmt.Errorf("another deployment to the environment is in progress: %w", err)
 		}
 		return err
 	}
@@ -104,7 +104,7 @@ func (m *envState) open(ctx context.Context) (err error) {
 	}
 	if err != nil {
 		m.close()
-		return fmt.Errorf("%s.json cannot be read; without it an older deployment could overwrite a newer one. Restore it, or remove it if nothing is being deployed: %w", m.path, err)
+		return fmt.Errorf("cannot read %s.json, which keeps an older deployment from overwriting a newer one; restore it, or remove it if no deployment is in progress: %w", m.path, err)
 	}
 	return m.killOrphans()
 }

@@ -170,7 +170,7 @@ func (t *tool) run(ctx context.Context, action string, command []string, version
 		return commandOutput{}, commandFailure(action, err, &tail)
 	}
 	if bad != nil && action == actionStatus {
-		return commandOutput{}, &deploy.Failure{Code: codeBadStatus, Message: "the last line of status: " + bad.Error()}
+		return commandOutput{}, &deploy.Failure{Code: codeBadStatus, Message: "invalid last line of status output: " + bad.Error()}
 	}
 	t.url, t.instanceCount = cmp.Or(answer.URL, t.url), cmp.Or(answer.Instances, t.instanceCount)
 	return answer, nil
@@ -218,7 +218,7 @@ func parseOutput(object map[string]any, named bool) (s commandOutput, err error)
 		err = json.Unmarshal(text, &s)
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return commandOutput{}, fmt.Errorf("%s is a %s", cmp.Or(wrong.Field, "an artifact"), wrong.Value)
+		return commandOutput{}, fmt.Errorf("%s has unexpected type %s", cmp.Or(wrong.Field, "an artifact"), wrong.Value)
 	}
 	_, s.Known = object["artifact"].(string)
 	var byName driver.Version

@@ -193,7 +193,7 @@ esac`})
 
 func TestExampleLambda(t *testing.T) {
 	if os.Getenv("PENSTOCK_LONG") == "" {
-		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
+		t.Skip("slow test; set PENSTOCK_LONG=1 to run it")
 	}
 	s := example(t, "AWS Lambda", map[string]string{"aws": `cd "$SERVER"
 usage() { echo "usage: aws [options] <command> <subcommand>, not $*" >&2; exit 252; }

@@ -94,7 +94,7 @@ func (x *change) fileList() string {
 // finish waits until the environment runs the attempt's commit.
 func (x *change) finish(ctx context.Context, m commitRecord) events.Result {
 	if m.Reverts != "" {
-		lost := &deploy.Failure{Code: "worker_lost", Message: "an earlier worker did not finish the deployment, and nothing of it is left", Retryable: true}
+		lost := &deploy.Failure{Code: "worker_lost", Message: "an earlier worker did not finish the deployment, and none of its changes remain", Retryable: true}
 		return driver.WithServed(driver.Untouched(ctx, lost), m.Reverts != revertsNothing)
 	}
 	return driver.WithServed(x.awaitOrRevert(ctx, m), m.Commit != "") // the environment follows the branch
@@ -111,7 +111,7 @@ func (x *change) awaitOrRevert(ctx context.Context, m commitRecord) events.Resul
 	case errors.Is(context.Cause(ctx), workers.ErrStopping): // another worker takes over
 		return driver.Failed(ctx, err)
 	case x.request.Undo != "": // do not return to the version being rolled back
-		return driver.Unknown(context.WithoutCancel(ctx), codeNotLive, fmt.Sprintf("%s has the former value again, but %v; look, and then free the environment", x.fileList(), err))
+		return driver.Unknown(context.WithoutCancel(ctx), codeNotLive, fmt.Sprintf("the previous value was restored in %s, but %v; check the environment, then unlock it", x.fileList(), err))
 	}
 	return x.rollBack(ctx, m, err)
 }
@@ -129,7 +129,7 @@ func (x *change) rollBack(ctx context.Context, m commitRecord, why error) events
 		undo, cancel = context.WithTimeout(ctx, revertMergeTimeout)
 		defer cancel()
 	}
-	err := errors.New("another worker looks after it")
+	err := errors.New("another worker has taken over")
 	if !errors.Is(context.Cause(ctx), workers.ErrStale) {
 		err = x.revert(undo, m)
 	}
@@ -137,7 +137,7 @@ func (x *change) rollBack(ctx context.Context, m commitRecord, why error) events
 		return driver.Failed(ctx, left.why)
 	}
 	if err != nil {
-		return driver.Unknown(context.WithoutCancel(ctx), "undo_failed", fmt.Sprintf("%s; going back failed too: %v; check %s before the next deployment", result.Error.Message, err, x.fileList()))
+		return driver.Unknown(context.WithoutCancel(ctx), "undo_failed", fmt.Sprintf("%s; the rollback also failed: %v; check %s before the next deployment", result.Error.Message, err, x.fileList()))
 	}
 	result.Facts = map[string]any{deploy.FactUndone: true}
 	return result
@@ -169,7 +169,7 @@ func (x *change) successResult(ctx context.Context, m commitRecord) events.Resul
 	if previous == "" { // the value has no digest, but the commit that set it may
 		all, err := x.readRecords(ctx, time.Time{})
 		if err != nil {
-			x.to.Note("what was there before is unknown: " + err.Error())
+			x.to.Note("cannot determine the previous version: " + err.Error())
 		}
 		previous = recordedArtifact(all, p, m.Was[p.name])
 	}

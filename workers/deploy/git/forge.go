@@ -28,7 +28,7 @@ func (x *change) mergeRequestAPI(ctx context.Context) (forgeapi.MergeRequests, e
 		m.Forge = knownProviders[name]
 	}
 	if !forgeapi.IsForge(m.Forge) {
-		return nil, wrong("say what kind of forge %s is: forge: github, gitlab, gitea or bitbucket", host)
+		return nil, wrong("cannot detect the Git provider of %s; set forge to github, gitlab, gitea or bitbucket", host)
 	}
 	if m.URL == "" && knownProviders[name] != m.Forge || m.URL == "" && m.Forge == forgeapi.Gitea {
 		m.URL = "https://" + name
@@ -38,7 +38,7 @@ func (x *change) mergeRequestAPI(ctx context.Context) (forgeapi.MergeRequests, e
 	}
 	path, fits := forgeapi.Path(m.Forge, m.URL, x.Repository)
 	if !fits {
-		return nil, wrong("the repository is not at %s", m.URL)
+		return nil, wrong("the repository is not hosted at %s", m.URL)
 	}
 	api, err := forgeapi.New(forgeapi.Options{Name: m.Forge, Kind: m.Forge, URL: m.URL, HTTP: x.client,
 		Token: func() (string, error) { return secret.Resolve(context.WithoutCancel(ctx), m.Token) }})
@@ -49,7 +49,7 @@ func (x *change) mergeRequestAPI(ctx context.Context) (forgeapi.MergeRequests, e
 		return nil, wrong("%v", err)
 	}
 	if m.AutoMerge && !api.MergesAlone() {
-		return nil, wrong("autoMerge: the API of Bitbucket Cloud has nothing for it; leave it out, and let people merge")
+		return nil, wrong("autoMerge is not supported by the Bitbucket Cloud API; remove it and merge manually")
 	}
 	return api.MergeRequests(path), nil
 }

@@ -67,7 +67,7 @@ func newFakeGitHub(t *testing.T) *fakeGitHub {
 // skipSlow skips a slow test of a rare case.
 func skipSlow(t *testing.T) {
 	if os.Getenv("PENSTOCK_LONG") == "" {
-		t.Skip("takes long: PENSTOCK_LONG=1 runs it")
+		t.Skip("slow test; set PENSTOCK_LONG=1 to run it")
 	}
 }
 

@@ -45,7 +45,7 @@ type frame = driver.Frame
 func New(opt Options) *Driver {
 	client := address.NewClient(func(ip netip.Addr) error {
 		if address.Metadata(ip) {
-			return fmt.Errorf("the address %s is link-local or one of a cloud's metadata, which is never called", ip)
+			return fmt.Errorf("address %s is blocked: it is a link-local or cloud metadata address", ip)
 		}
 		return nil
 	})

@@ -76,7 +76,7 @@ func TestDeploy_CustomValue(t *testing.T) {
 	if !strings.Contains(c.show(file), "'1.1'") {
 		t.Error(c.show(file))
 	}
-	if r := c.do(t.Context(), c.job(deployInputs(v1))); r.Outcome != events.Failed || !strings.Contains(r.Error.Message, "there is no $VERSION") {
+	if r := c.do(t.Context(), c.job(deployInputs(v1))); r.Outcome != events.Failed || !strings.Contains(r.Error.Message, "undefined variable $VERSION") {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
 }
@@ -109,7 +109,7 @@ func TestRejectedPushHasHint(t *testing.T) {
 	c.hook("pre-receive", "echo 'Changes must be made through a merge request' >&2; exit 1")
 	r := c.do(t.Context(), c.job(deployInputs(v1)))
 	if r.Outcome != events.Failed || r.Error.Code != "push_refused" || r.Error.Retryable || !undone(r) || r.Facts[events.FactServed] != nil ||
-		!strings.Contains(r.Error.Message, "through a merge request") || !strings.Contains(r.Error.Message, "allow its user to push there") {
+		!strings.Contains(r.Error.Message, "through a merge request") || !strings.Contains(r.Error.Message, "give the worker's user push access") {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
 }
@@ -221,18 +221,18 @@ func TestTargets_ReportsValueInFile(t *testing.T) {
 func TestInvalidSettingsAreRejected(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization})
 	for want, change := range map[string]func(target, with map[string]any){
-		"repository and file are needed":     func(target, _ map[string]any) { delete(target, "file") },
+		"repository and file are required":   func(target, _ map[string]any) { delete(target, "file") },
 		"has no file shop/none.yaml":         func(target, _ map[string]any) { target["file"] = "shop/none.yaml" },
 		"has no branch production":           func(target, _ map[string]any) { target["branch"] = "production" },
-		"is no path of a file":               func(target, _ map[string]any) { target["file"] = "../x" },
+		"invalid repository file path":       func(target, _ map[string]any) { target["file"] = "../x" },
 		"strategy canary is not possible":    func(_, with map[string]any) { with["strategy"] = "canary" },
-		"there is nothing at images[2]":      func(target, _ map[string]any) { target["at"] = "images[2].digest" },
+		"no value found at images[2]":        func(target, _ map[string]any) { target["at"] = "images[2].digest" },
 		"images[name=web] has no digest":     func(target, _ map[string]any) { target["at"] = "images[name=web].digest" },
 		"\"1.2\" is neither a digest nor an": func(target, _ map[string]any) { target["at"] = "images[name=web].newTag" },
-		"only env has a meaning":             func(_, with map[string]any) { with["instances"] = 3 },
-		"removed in the repository":          func(_, with map[string]any) { with["action"] = "remove" },
+		"env is the only supported":          func(_, with map[string]any) { with["instances"] = 3 },
+		"do it in the repository":            func(_, with map[string]any) { with["action"] = "remove" },
 		"either url or command":              func(target, _ map[string]any) { target["live"] = map[string]any{} },
-		"the artifact is no image":           func(_, with map[string]any) { with["artifact"] = v1[27:] },
+		"the artifact is not an image":       func(_, with map[string]any) { with["artifact"] = v1[27:] },
 	} {
 		target := map[string]any{"repository": c.bare, "file": file}
 		with := deployInputs(v1)

@@ -84,7 +84,7 @@ func (p place) paths() ([]string, error) {
 	}
 	name := driver.Untagged(p.image)
 	if name == "" {
-		return nil, p.noValueError("the artifact is no image, so nobody knows which value it is for")
+		return nil, p.noValueError("cannot infer which value to set because the artifact is not an image")
 	}
 	return []string{
 		"images[newName=" + name + "].digest", "images[name=" + name + "].digest", // of a Kustomization
@@ -112,11 +112,11 @@ func (x *change) setValue(file []byte, p place, to setter) (changed []byte, was,
 				return value, nil
 			}
 			if found && value != was {
-				return "", p.noValueError(fmt.Sprintf("there are different values, %q and %q", was, value))
+				return "", p.noValueError(fmt.Sprintf("found conflicting values %q and %q", was, value))
 			}
 			next, err := to(p, path, value)
 			if err == nil && strings.ContainsFunc(value+next, unicode.IsControl) {
-				err = p.noValueError(fmt.Sprintf("a value has no line ends: %q, %q", value, next))
+				err = p.noValueError(fmt.Sprintf("a value must not contain line breaks: %q, %q", value, next))
 			}
 			found, was, now = true, value, next
 			return next, err
@@ -143,10 +143,10 @@ func (x *change) missingValueError(file []byte, p place, paths []string) error {
 			_, _ = x.editYAML(file, above+"].name", func(name string) (string, error) { there = true; return name, nil }) // the same path was parsed before
 		}
 		if there {
-			return &deploy.Failure{Code: codeNoValue, Message: fmt.Sprintf("%s: %s] has no digest; write digest: '' there, once", p.File, above)}
+			return &deploy.Failure{Code: codeNoValue, Message: fmt.Sprintf("%s: %s] has no digest field; add digest: '' to it", p.File, above)}
 		}
 	}
-	return p.noValueError("there is nothing at " + strings.Join(paths, ", "))
+	return p.noValueError("no value found at " + strings.Join(paths, ", "))
 }
 
 const codeNoValue = "no_value"
@@ -156,7 +156,7 @@ func (p place) noValueError(why string) error {
 	if p.name != "" {
 		why = "artifact " + p.name + ": " + why
 	}
-	return &deploy.Failure{Code: codeNoValue, Message: fmt.Sprintf("%s: %s; name the value with at, like images[name=shop].digest or spec.template.spec.containers[name=shop].image", p.File, why)}
+	return &deploy.Failure{Code: codeNoValue, Message: fmt.Sprintf("%s: %s; set at to the value's path, such as images[name=shop].digest or spec.template.spec.containers[name=shop].image", p.File, why)}
 }
 
 // isDigest reports whether a value is, or should be, a bare digest.
@@ -175,7 +175,7 @@ func (x *change) valueOf(p place, path, was string) (string, error) {
 	case strings.HasSuffix(path, "mage") || strings.ContainsAny(was, "/:@"):
 		return cmp.Or(name, driver.Untagged(was)) + "@" + digest, nil
 	}
-	return "", p.noValueError(fmt.Sprintf("%q is neither a digest nor an image; say with value what is to stand there", was))
+	return "", p.noValueError(fmt.Sprintf("%q is neither a digest nor an image, so value must specify what to write", was))
 }
 
 // artifactOf returns the artifact that a value at the location refers to, or "" if the

@@ -25,7 +25,7 @@ func (x *change) planKept(ctx context.Context, to setter) setter {
 			}
 		}
 		if err != nil {
-			x.to.Note(fmt.Sprintf("%s stays as it is, and its value cannot be read: %v", p.name, err))
+			x.to.Note(fmt.Sprintf("leaving %s unchanged; cannot read its current value: %v", p.name, err))
 		}
 	}
 	return func(p place, path, is string) (string, error) {

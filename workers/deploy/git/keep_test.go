@@ -42,7 +42,7 @@ func TestKeptName(t *testing.T) {
 				t.Fatalf("%v, after a lost worker: %+v", step, r.Error)
 			}
 		}
-		if !strings.Contains(c.show(file), events.ArtifactDigest(step.web)) || c.show(workerFile) != "image: "+hotfix || strings.Count(fmt.Sprint(job.Note), "worker stays at") != 1 {
+		if !strings.Contains(c.show(file), events.ArtifactDigest(step.web)) || c.show(workerFile) != "image: "+hotfix || strings.Count(fmt.Sprint(job.Note), "leaving worker at") != 1 {
 			t.Fatalf("%v:\n%s\n%s\n%s", step, c.show(file), c.show(workerFile), job.Note)
 		}
 	}

@@ -39,7 +39,7 @@ func (x *change) awaitLive(ctx context.Context, m commitRecord) error {
 		switch {
 		case p.Live == nil:
 		case p.artifact == "":
-			x.to.Note("the environment is not asked: nobody knows which artifact it is to run")
+			x.to.Note("skipping the live check because the expected artifact is unknown")
 		default:
 			ask, err := x.newProbe(ctx, p, m.Now[p.name], m.Commit)
 			if err != nil {
@@ -71,9 +71,9 @@ func (x *change) awaitLive(ctx context.Context, m commitRecord) error {
 		}
 		return err == nil, nil
 	}) != nil {
-		return &deploy.Failure{Code: codeNotLive, Message: fmt.Sprintf("the environment did not say that it runs: %s", cmp.Or(said, "it did not answer"))}
+		return &deploy.Failure{Code: codeNotLive, Message: fmt.Sprintf("the environment did not confirm that the version is live: %s", cmp.Or(said, "no response"))}
 	}
-	x.to.Progress("the environment runs it")
+	x.to.Progress("the version is live in the environment")
 	return nil
 }
 
@@ -114,17 +114,17 @@ func (x *change) probeURL(ctx context.Context, address, want string) error {
 	}
 	res, err := x.client.Do(req)
 	if e, ok := errors.AsType[*url.Error](err); ok {
-		return fmt.Errorf("%s does not answer: %w", req.URL.Host, e.Err)
+		return fmt.Errorf("no response from %s: %w", req.URL.Host, e.Err)
 	}
 	defer res.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(res.Body, maxResponseBytes))
 	switch {
 	case err != nil:
-		return fmt.Errorf("%s does not answer: %w", req.URL.Host, err)
+		return fmt.Errorf("no response from %s: %w", req.URL.Host, err)
 	case res.StatusCode < 200 || res.StatusCode > 299:
-		return fmt.Errorf("%s answers %s", req.URL.Host, res.Status)
+		return fmt.Errorf("%s returned %s", req.URL.Host, res.Status)
 	case !strings.Contains(string(body), want):
-		return fmt.Errorf("the answer of %s does not contain %s", req.URL.Host, want)
+		return fmt.Errorf("the response from %s does not contain %s", req.URL.Host, want)
 	}
 	return nil
 }

@@ -130,7 +130,7 @@ func (p *proposal) isPermanent(err error) bool {
 func withTokenHint(err error) error {
 	switch forgeapi.StatusOf(err) {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:
-		return fmt.Errorf("%w; the token must be allowed to write merge requests of the repository", err)
+		return fmt.Errorf("%w; the token needs write access to the repository's merge requests", err)
 	}
 	return err
 }
@@ -182,7 +182,7 @@ func (p *proposal) reconcile(ctx context.Context) (done bool, err error) {
 			return false, err
 		}
 		if err != nil {
-			said += "; the forge does not do it yet: " + err.Error()
+			said += "; auto-merge is not enabled yet: " + err.Error()
 		}
 	}
 	p.reportProgress(said)
@@ -190,7 +190,7 @@ func (p *proposal) reconcile(ctx context.Context) (done bool, err error) {
 }
 
 // errAlreadyApplied means that the target branch has the values without the request.
-var errAlreadyApplied error = &deploy.Failure{Code: "needless", Message: "the values are there already"}
+var errAlreadyApplied error = &deploy.Failure{Code: "needless", Message: "the values are already up to date"}
 
 // get returns the current state of the request, or nil if there is none.
 func (p *proposal) get(ctx context.Context) (r *forgeapi.MergeRequest, err error) {
@@ -220,7 +220,7 @@ func (p *proposal) updateBranch(ctx context.Context, again bool) (needless bool,
 		tip = head.Tip
 		m, err := p.tipRecord(ctx, head)
 		if err != nil || m.Reverts == revertsNothing {
-			return false, cmp.Or[error](err, &deploy.Failure{Code: "worker_lost", Message: "an earlier worker did not begin the deployment in time", Retryable: true})
+			return false, cmp.Or[error](err, &deploy.Failure{Code: "worker_lost", Message: "an earlier worker did not start the deployment in time", Retryable: true})
 		}
 		if hasFiles(ctx, head, files) && (m.Commit == "" || sameValues(m.Was, p.record.Was)) && !again { // it is based on the same values, or a user has updated the branch
 			p.checkedTip = p.branch.Tip

@@ -18,12 +18,12 @@ import (
 // that was closed without merging.
 func (p *proposal) handleClosed(ctx context.Context, r *forgeapi.MergeRequest) error {
 	if err := p.deleteBranch(ctx); err != nil {
-		p.change.to.Note(fmt.Sprintf("the branch %s is left: %v", p.sourceBranch, err))
+		p.change.to.Note(fmt.Sprintf("cannot delete branch %s: %v", p.sourceBranch, err))
 	}
 	if r.State == forgeapi.Closed {
 		return &deploy.Failure{Code: "not_merged", Message: r.URL + " was closed without being merged"}
 	}
-	p.change.to.Progress(r.URL + " is merged")
+	p.change.to.Progress(r.URL + " was merged")
 	if err := p.branch.Fetch(ctx); err == nil {
 		if m, done, err := p.findAttemptCommit(ctx, p.record); err == nil && done {
 			p.record = m
@@ -66,11 +66,11 @@ func (p *proposal) abort(ctx context.Context, why error) (commitRecord, error) {
 	r, err := p.get(ctx)
 	if err == nil && r != nil && r.State == forgeapi.Open {
 		if p.record.Reverts != "" && why != nil {
-			return p.record, fmt.Errorf("%s takes it back once somebody merges it (%w)", r.URL, why)
+			return p.record, fmt.Errorf("merge %s to complete the rollback (%w)", r.URL, why)
 		}
 		closing := p.requests.Close(ctx, r)
 		if r, err = p.get(ctx); err == nil && r.State == forgeapi.Open {
-			err = cmp.Or(closing, errors.New("it is still open"))
+			err = cmp.Or(closing, errors.New("the merge request is still open"))
 		}
 	}
 	if err == nil && r != nil && r.State == forgeapi.Merged {
@@ -80,7 +80,7 @@ func (p *proposal) abort(ctx context.Context, why error) (commitRecord, error) {
 		err = p.deleteBranch(ctx)
 	}
 	if err != nil {
-		return p.record, &unknownOutcomeError{fmt.Errorf("%w; the merge request from the branch %s could not be closed, so close it by hand: %w", cmp.Or(why, errAlreadyApplied), p.sourceBranch, err)}
+		return p.record, &unknownOutcomeError{fmt.Errorf("%w; cannot close the merge request from branch %s, so close it manually: %w", cmp.Or(why, errAlreadyApplied), p.sourceBranch, err)}
 	}
 	return p.record, why
 }
@@ -107,7 +107,7 @@ func (p *proposal) closeSuperseded(ctx context.Context) error {
 		if _, err := old.abort(ctx, errAlreadyApplied); err != nil {
 			return err
 		}
-		p.change.to.Note("closed what an earlier deployment had left in the branch " + b.Name)
+		p.change.to.Note("cleaned up after an earlier deployment on branch " + b.Name)
 	}
 	p.requestBranches, p.fresh = all, true
 	return nil
@@ -118,7 +118,7 @@ func (p *proposal) closeSuperseded(ctx context.Context) error {
 func (x *change) resume(ctx context.Context) (commitRecord, error) {
 	m := x.newRecord()
 	unknown := func(err error) (commitRecord, error) {
-		return m, &unknownOutcomeError{fmt.Errorf("the worker was lost, and what it did is unknown: %w", err)}
+		return m, &unknownOutcomeError{fmt.Errorf("the worker was lost, and the deployment's state is unknown: %w", err)}
 	}
 	before, done, err := x.findAttemptCommit(ctx, m)
 	if _, old := errors.AsType[*deploy.Failure](err); err == nil && done || old {

@@ -39,11 +39,11 @@ func (x *change) planDeploy(ctx context.Context) (setter, error) {
 }
 
 func (x *change) notOursError(p place, is string) error {
-	return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s has %s instead of %s, which should be rolled back; a person must decide", p.File, is, events.ShortArtifact(x.request.Undo))}
+	return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s has %s instead of %s, which was to be rolled back; check the file and resolve this manually", p.File, is, events.ShortArtifact(x.request.Undo))}
 }
 
 func (x *change) noCommitError() error {
-	return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("no commit on the branch says what was there before %s, so a person must decide", events.ShortArtifact(x.request.Undo))}
+	return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("no commit on the branch records the version before %s; resolve this manually", events.ShortArtifact(x.request.Undo))}
 }
 
 // planUndo restores the only value of a target without named artifacts.

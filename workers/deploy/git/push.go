@@ -34,7 +34,7 @@ func (x *change) commitAndPush(ctx context.Context, m commitRecord, to setter) (
 	for try := 0; ; try++ {
 		before, done, err := x.findAttemptCommit(ctx, m)
 		if _, old := errors.AsType[*deploy.Failure](err); err != nil && !old && last != nil {
-			return m, &unknownOutcomeError{fmt.Errorf("%w; whether it has arrived is unknown: %w", last, err)}
+			return m, &unknownOutcomeError{fmt.Errorf("%w; cannot determine whether the push succeeded: %w", last, err)}
 		}
 		if err != nil || done {
 			return before, err
@@ -105,7 +105,7 @@ func (x *change) commit(ctx context.Context, m *commitRecord, to setter) (string
 func (x *change) commitFiles(ctx context.Context, m commitRecord, files map[string][]byte) (string, error) {
 	for _, p := range x.locations {
 		if was, now := m.Was[p.name], m.Now[p.name]; was != now {
-			x.to.Note(fmt.Sprintf("%s: %s becomes %s", p.File, was, now))
+			x.to.Note(fmt.Sprintf("%s: changing %s to %s", p.File, was, now))
 		}
 	}
 	return x.branch.CommitFiles(ctx, x.author, x.commitMessage(m), files)
@@ -153,7 +153,7 @@ func (x *change) push(ctx context.Context, commit string) error {
 		time.Sleep(rand.N(100 * time.Millisecond))
 	}
 	if lost := x.branch.Fetch(ctx); lost != nil {
-		return &unknownOutcomeError{fmt.Errorf("%v; whether it has arrived is unknown: %w", err, lost)}
+		return &unknownOutcomeError{fmt.Errorf("%v; cannot determine whether the push succeeded: %w", err, lost)}
 	}
 	return err
 }

@@ -51,13 +51,13 @@ func (x *change) commitMessage(m commitRecord) string {
 	version := x.version(r).String()
 	switch {
 	case m.Reverts == revertsNothing:
-		subject, body = "Give up a deployment to "+r.Environment, "Its worker was lost before it had changed anything. This commit is empty: it keeps that worker from going on."
+		subject, body = "Abandon a deployment to "+r.Environment, "The worker was lost before it changed anything. This empty commit prevents that worker from continuing."
 	case m.Reverts != "":
-		subject, body = "Take "+version+" back from "+r.Environment, "This reverts commit "+m.Reverts+"."
+		subject, body = "Revert "+version+" in "+r.Environment, "This reverts commit "+m.Reverts+"."
 	case r.Undo != "" && len(x.version(r)) > 0:
-		subject = "Roll " + r.Environment + " back to " + version
+		subject = "Roll back " + r.Environment + " to " + version
 	case r.Undo != "":
-		subject = "Roll " + r.Environment + " back from " + short(r.Undo)
+		subject = "Roll back " + r.Environment + " from " + short(r.Undo)
 	default:
 		subject = "Deploy " + version + " to " + r.Environment
 	}

@@ -69,7 +69,7 @@ func parseConfig(r deploy.Request, commands bool) (config, error) {
 	}
 	c.author, err = mail.ParseAddress(cmp.Or(c.Author, defaultAuthor))
 	if err != nil {
-		return c, driver.Invalid(r, "git", fmt.Errorf("author: %q is not like %q", c.Author, defaultAuthor))
+		return c, driver.Invalid(r, "git", fmt.Errorf("author: %q must have the form %q", c.Author, defaultAuthor))
 	}
 	env := maps.Clone(c.Env)
 	if env == nil {
@@ -82,25 +82,25 @@ func parseConfig(r deploy.Request, commands bool) (config, error) {
 
 func (c config) validate(r deploy.Request, commands bool) (errs []error) {
 	if c.Repository == "" || slices.ContainsFunc(c.locationsOf(r), func(p place) bool { return p.File == "" }) {
-		errs = append(errs, errors.New("repository and file are needed: the YAML file on a branch that the environment follows"))
+		errs = append(errs, errors.New("repository and file are required; they locate the YAML file that the environment syncs from"))
 	}
 	if why, hint := targets.Strategy("git", r.Target, r.Strategy); r.Undo == "" && why != "" {
 		errs = append(errs, errors.New(why+"; "+hint))
 	}
 	if r.Action != "" {
-		errs = append(errs, errors.New("an application is stopped or removed in the repository that its environment follows"))
+		errs = append(errs, errors.New("cannot stop or remove the application with this target; do it in the repository that the environment syncs from"))
 	}
 	others := r.With
 	others.Env = nil
 	if !reflect.DeepEqual(others, deploy.Settings{}) {
-		errs = append(errs, errors.New("of the settings of a deployment only env has a meaning; the files in the repository say the rest"))
+		errs = append(errs, errors.New("env is the only supported deployment setting; configure the rest in the repository's files"))
 	}
 	if m := c.MergeRequest; m != nil {
 		if !secret.IsReference(m.Token) {
-			errs = append(errs, errors.New("mergeRequest.token: say where the worker finds the token of the forge: env:NAME or file:PATH"))
+			errs = append(errs, errors.New("mergeRequest.token: set it to a reference to the Git provider's token, such as env:NAME or file:PATH"))
 		}
 		if m.Undo != "" && m.Undo != undoPush {
-			errs = append(errs, fmt.Errorf("mergeRequest.undo: %q is not %q; without it, what is taken back is a merge request, too", m.Undo, undoPush))
+			errs = append(errs, fmt.Errorf("mergeRequest.undo: invalid value %q; use %q, or omit it to open a merge request for rollbacks too", m.Undo, undoPush))
 		}
 	}
 	errs = append(errs, c.Live.validate("", commands))
@@ -118,13 +118,13 @@ func (l *live) validate(prefix string, commands bool) error {
 	u, err := url.Parse(l.URL)
 	switch {
 	case (l.URL == "") == (len(l.Command) == 0):
-		return errors.New(prefix + "live: give either url or command")
+		return errors.New(prefix + "live: set either url or command")
 	case l.URL != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https"):
-		return errors.New(prefix + "live.url: this is not an address like https://shop.acme.example/version")
+		return errors.New(prefix + "live.url: must be a URL like https://shop.acme.example/version")
 	case l.URL == "" && !commands:
-		return errors.New(prefix + "live.command: this worker does not run commands of definitions; give a url, or start the worker with the kind command")
+		return errors.New(prefix + "live.command: this worker does not run commands from definitions; set url instead, or start the worker with the command task kind")
 	case l.URL == "" && l.Contains != "":
-		return errors.New(prefix + "live.contains is for a url; a command ends with 0 when the artifact runs")
+		return errors.New(prefix + "live.contains requires url; a command reports that the artifact is live by exiting with 0")
 	}
 	return nil
 }

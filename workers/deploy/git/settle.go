@@ -28,10 +28,10 @@ func (x *change) Settle(ctx context.Context) events.Result {
 		m, err = over, nil
 	}
 	if err != nil {
-		return driver.Unknown(context.WithoutCancel(ctx), "target_unavailable", "the worker was lost, and what it did is unknown: "+err.Error())
+		return driver.Unknown(context.WithoutCancel(ctx), "target_unavailable", "the worker was lost, and the deployment's state is unknown: "+err.Error())
 	}
 	if m.Reverts != "" {
-		lost := &deploy.Failure{Code: "not_started", Message: "the worker was lost, and nothing of its deployment is on the branch", Retryable: true}
+		lost := &deploy.Failure{Code: "not_started", Message: "the worker was lost, and none of its changes are on the branch", Retryable: true}
 		return driver.WithServed(driver.Untouched(context.WithoutCancel(ctx), lost), m.Reverts != revertsNothing)
 	}
 	return driver.WithServed(x.settlePushed(ctx, m), true)
@@ -45,7 +45,7 @@ func (x *change) settlePushed(ctx context.Context, m commitRecord) events.Result
 	case ctx.Err() != nil:
 		return workers.Interrupted(ctx)
 	case x.request.Undo != "":
-		return driver.Unknown(context.WithoutCancel(ctx), codeNotLive, fmt.Sprintf("the worker was lost after it had pushed %.12s, and %v; look, and then free the environment", m.Commit, err))
+		return driver.Unknown(context.WithoutCancel(ctx), codeNotLive, fmt.Sprintf("the worker was lost after pushing %.12s, and %v; check the environment, then unlock it", m.Commit, err))
 	default:
 		return x.rollBack(ctx, m, err)
 	}

@@ -64,7 +64,7 @@ func (s *supervisor) handler(down func()) http.Handler {
 	}))
 	mux.HandleFunc("GET /v1/deployments", func(w http.ResponseWriter, req *http.Request) {
 		if s.deployment(req.FormValue("attempt")) == nil {
-			http.Error(w, "this attempt is not known", http.StatusNotFound)
+			http.Error(w, "attempt not found", http.StatusNotFound)
 			return
 		}
 		writeResponse(w, struct{}{}, nil)
@@ -109,7 +109,7 @@ func jsonHandler[T any](do func(T) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, req *http.Request) {
 		var in T
 		if err := json.NewDecoder(http.MaxBytesReader(w, req.Body, 4<<20)).Decode(&in); err != nil {
-			http.Error(w, "not the JSON that this takes: "+err.Error(), http.StatusBadRequest)
+			http.Error(w, "invalid JSON in the request body: "+err.Error(), http.StatusBadRequest)
 			return
 		}
 		out, err := do(in)
@@ -133,7 +133,7 @@ func writeResponse(w http.ResponseWriter, v any, err error) {
 func (s *supervisor) follow(w http.ResponseWriter, req *http.Request) {
 	d := s.deployment(req.FormValue("attempt"))
 	if d == nil {
-		http.Error(w, "this attempt is not known", http.StatusNotFound)
+		http.Error(w, "attempt not found", http.StatusNotFound)
 		return
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")

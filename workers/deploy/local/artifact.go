@@ -46,7 +46,7 @@ func fetchArtifact(ctx context.Context, dir, digest string, from workers.Artifac
 	h := sha256.New()
 	err = from.Get(ctx, digest, io.MultiWriter(f, h))
 	if err == nil && "sha256:"+hex.EncodeToString(h.Sum(nil)) != digest {
-		err = errors.New("its content does not match its digest")
+		err = errors.New("the content does not match the digest")
 	}
 	if err := errors.Join(err, f.Chmod(0o700), f.Sync(), f.Close()); err != nil {
 		return fmt.Errorf("artifact %s: %w", digest, err)

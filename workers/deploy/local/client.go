@@ -168,18 +168,18 @@ func ensureSupervisor(ctx context.Context, dir string, command []string) (*clien
 		if exited == nil && ctx.Err() == nil {
 			var err error
 			if exited, err = startSupervisor(dir, command); err != nil {
-				return nil, fmt.Errorf("supervisor of %s cannot be started: %w", dir, err)
+				return nil, fmt.Errorf("cannot start the supervisor for %s: %w", dir, err)
 			}
 		}
 		select {
 		case err := <-exited:
 			if code, ok := errors.AsType[*exec.ExitError](err); !ok || code.ExitCode() != exitLocked {
-				return nil, fmt.Errorf("supervisor of %s exited immediately (%v): %s", dir, err, lastLines(tail(filepath.Join(dir, logFile), 4<<10), 3))
+				return nil, fmt.Errorf("the supervisor for %s exited immediately (%v): %s", dir, err, lastLines(tail(filepath.Join(dir, logFile), 4<<10), 3))
 			}
 			exited = nil // another supervisor is starting or exiting
 			repeat.Pause(ctx, 100*time.Millisecond)
 		case <-ctx.Done():
-			return nil, fmt.Errorf("supervisor of %s does not answer; see %s: %w", dir, filepath.Join(dir, logFile), context.Cause(ctx))
+			return nil, fmt.Errorf("the supervisor for %s is not responding; see %s: %w", dir, filepath.Join(dir, logFile), context.Cause(ctx))
 		case <-time.After(20 * time.Millisecond):
 		}
 	}

@@ -68,7 +68,7 @@ func (s *supervisor) startInstance(ctx context.Context, r deploy.Release, of dep
 	s.outputs.add(file)
 	r, out, err := s.injectSecrets(ctx, r, name, file)
 	if err != nil {
-		fmt.Fprintln(out, "not started:", err)
+		fmt.Fprintln(out, "failed to start:", err)
 		out.Close()
 		if s.isRestoring() {
 			return unstartedInstance{name, time.Now(), err}, nil
@@ -267,7 +267,7 @@ func (g *group) failure(p host.Instance, code, seen string) error {
 	printed := tail(g.s.logPath(p.Name()), 8<<10)
 	message := fmt.Sprintf("an instance of %s (%s) %s", g.release.Artifact, p, seen)
 	if last := lastLines(printed, 5); last != "" {
-		message += "; the last it printed: " + last
+		message += "; last output: " + last
 	}
 	return &deploy.Failure{Code: code, Message: message, Output: printed}
 }
@@ -351,7 +351,7 @@ func (g *group) superviseInstance(in *instance) {
 		pause = min(2*pause, maxRestartDelay)
 		next, err := g.s.startInstance(in.ctx, g.release, g.id)
 		if err != nil {
-			g.s.log.Error("instance cannot be started", "group", g.id, "error", err)
+			g.s.log.Error("cannot start instance", "group", g.id, "error", err)
 			next = p // it has exited, so the next iteration retries
 		}
 		g.setInstance(in, next, nil)

@@ -29,7 +29,7 @@ func awaitHealth(ctx context.Context, p host.Instance, set deploy.Settings) erro
 	limit := time.Duration(set.HealthTimeout)
 	inTime, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	seen := errors.New("no answer yet")
+	seen := errors.New("no response yet")
 	for passes := 0; passes < healthPasses; {
 		err := checkHealth(inTime, p, set)
 		if err == nil {
@@ -45,20 +45,20 @@ func awaitHealth(ctx context.Context, p host.Instance, set deploy.Settings) erro
 		}
 		select {
 		case <-p.Done():
-			return fmt.Errorf("it exited: %s; last check: %w", p.Exit(), seen)
+			return fmt.Errorf("exited (%s); last check: %w", p.Exit(), seen)
 		case <-inTime.Done():
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
 			if passes > 0 {
-				return fmt.Errorf("not within %s: it passed %d checks in a row and needs %d", limit, passes, healthPasses)
+				return fmt.Errorf("timed out after %s with %d of %d required consecutive checks passed", limit, passes, healthPasses)
 			}
-			return fmt.Errorf("not within %s; last check: %w", limit, seen)
+			return fmt.Errorf("timed out after %s; last check: %w", limit, seen)
 		case <-time.After(healthInterval):
 		}
 	}
 	if hasExited(p) { // another process responded on its port
-		return fmt.Errorf("it exited: %s", p.Exit())
+		return fmt.Errorf("exited (%s)", p.Exit())
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func checkHealth(ctx context.Context, p host.Instance, set deploy.Settings) erro
 		return nil
 	}
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, 200))
-	return errors.New(strings.TrimSpace(fmt.Sprintf("GET %s answered %s %s", set.Health, resp.Status, body)))
+	return errors.New(strings.TrimSpace(fmt.Sprintf("GET %s returned %s %s", set.Health, resp.Status, body)))
 }
 
 // checkTCP connects and requires the connection to stay open for tcpOpenDuration. A
@@ -105,14 +105,14 @@ func checkTCP(ctx context.Context, address string) error {
 	if err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		return nil
 	}
-	return fmt.Errorf("%s accepts connections and closes them immediately: nothing listens behind it", address)
+	return fmt.Errorf("%s accepts connections but closes them immediately, so nothing is listening behind it", address)
 }
 
 // bake waits out the bake time of g while it serves traffic. Every instance must stay
 // up throughout and be healthy at the end.
 func (g *group) bake(ctx context.Context, to deploy.Reporter) error {
 	if p := g.crashed(); p != nil { // a canary may have crashed since its last step
-		return g.failure(p, "crashed", "exited while it was serving traffic: "+p.Exit())
+		return g.failure(p, "crashed", "exited while serving traffic: "+p.Exit())
 	}
 	baked, cancel := context.WithTimeout(ctx, time.Duration(g.release.Settings.Bake))
 	defer cancel()
@@ -129,7 +129,7 @@ func (g *group) bake(ctx context.Context, to deploy.Reporter) error {
 	}
 	select {
 	case p := <-gone:
-		return g.failure(p, "crashed", fmt.Sprintf("exited after %s, while it was serving traffic: %s", time.Since(p.Started()).Round(10*time.Millisecond), p.Exit()))
+		return g.failure(p, "crashed", fmt.Sprintf("exited after %s while serving traffic: %s", time.Since(p.Started()).Round(10*time.Millisecond), p.Exit()))
 	case <-baked.Done():
 	}
 	if ctx.Err() != nil {

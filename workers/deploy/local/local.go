@@ -114,7 +114,7 @@ func (f *localSite) connect(ctx context.Context) (*client, error) {
 }
 
 func (f *localSite) transferArtifact(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) error {
-	to.Progress("bringing artifact " + r.Artifact)
+	to.Progress("fetching artifact " + r.Artifact)
 	return fetchArtifact(ctx, f.dir, r.Artifact, from)
 }
 

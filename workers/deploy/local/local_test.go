@@ -74,7 +74,7 @@ func TestResultReportsLiveAndPreviousArtifact(t *testing.T) {
 	if st.Live == nil || st.Live.Run != "run-v2" || len(st.Groups) != 1 || len(st.Groups[0].Instances) != 2 || st.Groups[0].Weight != 100 {
 		t.Errorf("status: %+v", st)
 	}
-	for _, want := range []string{"healthy after", "switched 100 % to new", "stopped sha256:"} {
+	for _, want := range []string{"healthy after", "switched 100% of the traffic to new", "stopped sha256:"} {
 		if !strings.Contains(b.note.String(), want) {
 			t.Errorf("notes do not say %q:\n%s", want, b.note)
 		}
@@ -618,9 +618,9 @@ func TestInvalidDeploymentReportsCause(t *testing.T) {
 		code   string
 		want   string
 	}{
-		{"no environment", func(j *workers.Job) { j.Environment = nil }, "invalid_target", "names no environment"},
-		{"no target", func(j *workers.Job) { j.Environment.Target = nil }, "invalid_target", "exactly one of these keys"},
-		{"unknown target", func(j *workers.Job) { j.Environment.Target = map[string]any{"moon": nil} }, "invalid_target", `"moon" is not known`},
+		{"no environment", func(j *workers.Job) { j.Environment = nil }, "invalid_target", "has no environment"},
+		{"no target", func(j *workers.Job) { j.Environment.Target = nil }, "invalid_target", "exactly one of the keys"},
+		{"unknown target", func(j *workers.Job) { j.Environment.Target = map[string]any{"moon": nil} }, "invalid_target", `does not support target "moon"`},
 		{"unknown key", func(j *workers.Job) {
 			j.Environment.Target = map[string]any{"local": map[string]any{"prot": 1}}
 		}, "invalid_target", `"prot"`},
@@ -628,7 +628,7 @@ func TestInvalidDeploymentReportsCause(t *testing.T) {
 		{"bad digest", func(j *workers.Job) { j.With["artifact"] = "v1" }, "invalid_input", "not a digest"},
 		{"bad strategy", func(j *workers.Job) { j.With["strategy"] = "magic" }, "invalid_input", "blue-green, canary"},
 		{"bad health", func(j *workers.Job) { j.With["health"] = "healthz" }, "invalid_target", "starts with /"},
-		{"no artifact", func(j *workers.Job) { j.With["artifact"] = "sha256:" + strings.Repeat("0", 64) }, "artifact_unavailable", "is not in the artifact store"},
+		{"no artifact", func(j *workers.Job) { j.With["artifact"] = "sha256:" + strings.Repeat("0", 64) }, "artifact_unavailable", "not found in the artifact store"},
 		{"wrong content", func(j *workers.Job) { j.Artifacts = oneArtifact("something else") }, "artifact_unavailable", "does not match"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -682,10 +682,10 @@ func TestQueryForRemoteEnvironmentCreatesNoFiles(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t)
 	r := deploy.Request{Environment: "elsewhere", Artifact: "sha256:aa"}
-	if _, err := b.driver.Watch(t.Context(), r, time.Minute); err == nil || !strings.Contains(err.Error(), "does not run on this host") {
+	if _, err := b.driver.Watch(t.Context(), r, time.Minute); err == nil || !strings.Contains(err.Error(), "is not running on this host") {
 		t.Errorf("watch: %v", err)
 	}
-	if _, err := b.driver.Match(t.Context(), r, "panic", time.Minute); err == nil || !strings.Contains(err.Error(), "does not run on this host") {
+	if _, err := b.driver.Match(t.Context(), r, "panic", time.Minute); err == nil || !strings.Contains(err.Error(), "is not running on this host") {
 		t.Errorf("match: %v", err)
 	}
 	if _, err := os.Stat(b.driver.Dir("elsewhere")); !errors.Is(err, os.ErrNotExist) {

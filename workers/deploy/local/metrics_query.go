@@ -25,7 +25,7 @@ func matchesPath(r deploy.Request, pattern string, window time.Duration) string 
 func (d *Driver) get(ctx context.Context, r deploy.Request, path string, v any) error {
 	dir, err := canonicalDir(d.Dir(r.Environment))
 	if err != nil || ownerOf(dir) != d.owner() {
-		return fmt.Errorf("environment %q does not run on this host", r.Environment)
+		return fmt.Errorf("environment %q is not running on this host", r.Environment)
 	}
 	c, _, err := connect(ctx, dir)
 	if err != nil {

@@ -102,7 +102,7 @@ func ownerOf(dir string) string {
 
 func setOwner(dir, installation string) error {
 	if err := os.WriteFile(filepath.Join(dir, ownerFile), []byte(installation+"\n"), 0o600); err != nil {
-		return fmt.Errorf("%s: say whose it is: %w", dir, err)
+		return fmt.Errorf("cannot record the owner of %s: %w", dir, err)
 	}
 	return nil
 }
@@ -127,6 +127,6 @@ func (d *Driver) checkOwner(ctx context.Context, dir string) error {
 			return errors.Join(err, setOwner(dir, installation))
 		}
 	}
-	return &deploy.Failure{Code: "other_installation", Message: fmt.Sprintf("the deployment in %s belongs to another installation of Penstock and was not changed; "+
-		"start this worker with a folder of its own (--targets DIR), or remove that one if nobody needs what runs there", dir)}
+	return &deploy.Failure{Code: "other_installation", Message: fmt.Sprintf("the deployment in %s belongs to another Penstock installation and was not changed; "+
+		"start this worker with its own directory (--targets DIR), or remove that directory if its deployment is no longer needed", dir)}
 }

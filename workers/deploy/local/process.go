@@ -119,7 +119,7 @@ func (h *processes) spawn(p *process, r deploy.Release, out io.Writer) error {
 }
 
 func startFailure(r deploy.Release, err error) error {
-	return &deploy.Failure{Code: "start_failed", Message: fmt.Sprintf("artifact %s cannot be started: %v; is it an executable for %s/%s?",
+	return &deploy.Failure{Code: "start_failed", Message: fmt.Sprintf("cannot start artifact %s: %v; check that it is an executable for %s/%s",
 		r.Artifact, err, runtime.GOOS, runtime.GOARCH)}
 }
 

@@ -275,7 +275,7 @@ func (r *router) drain(ctx context.Context, g deploy.Group, limit time.Duration)
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("%s: %d requests were still in flight after the drain time of %s", g, n, limit)
+			return fmt.Errorf("%s: %d requests were still in flight after draining for %s", g, n, limit)
 		}
 	}
 }
@@ -315,7 +315,7 @@ func (r *router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if b == nil {
 		r.countFailure(p)
 		w.Header().Set("Retry-After", "1")
-		http.Error(w, "nothing is running here at the moment", http.StatusServiceUnavailable)
+		http.Error(w, "no instance is available", http.StatusServiceUnavailable)
 		finished = true
 		return
 	}
@@ -408,8 +408,8 @@ func (r *router) handleProxyError(w http.ResponseWriter, req *http.Request, err 
 		return
 	}
 	r.countFailure(proxyRequestOf(req))
-	r.log.Warn("no answer from an instance", "method", req.Method, "path", req.URL.Path, "error", err)
-	http.Error(w, "the instance did not answer", http.StatusBadGateway)
+	r.log.Warn("no response from instance", "method", req.Method, "path", req.URL.Path, "error", err)
+	http.Error(w, "the instance did not respond", http.StatusBadGateway)
 }
 
 // check requests path through the router, and expects a successful response from
@@ -429,10 +429,10 @@ func (r *router) check(ctx context.Context, port int, path, artifact string) err
 	defer resp.Body.Close()
 	io.Copy(io.Discard, io.LimitReader(resp.Body, 1<<20))
 	if got := resp.Header.Get(HeaderVersion); got != artifact {
-		return fmt.Errorf("GET %s through the router was answered by %q, want %s", path, got, artifact)
+		return fmt.Errorf("GET %s through the router was served by %q, expected %s", path, got, artifact)
 	}
 	if resp.StatusCode >= 400 {
-		return fmt.Errorf("GET %s through the router answered %s", path, resp.Status)
+		return fmt.Errorf("GET %s through the router returned %s", path, resp.Status)
 	}
 	return nil
 }

@@ -29,7 +29,7 @@ func secretsDir(dir string) string {
 func writeSecrets(at host.Secrets, instance string, values map[string]string) error {
 	dir := filepath.Join(at.Dir, instance)
 	if err := os.MkdirAll(dir, at.Perm|at.Perm&0o444>>2); err != nil {
-		return &deploy.Failure{Code: "start_failed", Message: fmt.Sprintf("there can be no folder for the application's secrets: %v", err), Retryable: true}
+		return &deploy.Failure{Code: "start_failed", Message: fmt.Sprintf("cannot create a directory for the application's secrets: %v", err), Retryable: true}
 	}
 	return secret.WriteFiles(dir, values, at.Perm)
 }

@@ -94,7 +94,7 @@ func (s *secretCache) resolve(ctx context.Context, r deploy.Release, log *slog.L
 			s.markMissing(reference)
 			return nil, err
 		default:
-			log.Warn("a secret cannot be read; using the value from before", "error", err)
+			log.Warn("cannot read a secret; using its previous value", "error", err)
 		}
 	}
 	return values, nil

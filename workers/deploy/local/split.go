@@ -93,7 +93,7 @@ func (t *target) restoreCanary(ctx context.Context, b canaryRelease, live deploy
 		return err
 	}
 	if err := t.Healthy(ctx, id); err != nil {
-		return errors.Join(fmt.Errorf("%s, which had %d %% of the traffic, cannot be started again: %w", b.Release.Artifact, b.Weight, err), t.Stop(ctx, id))
+		return errors.Join(fmt.Errorf("cannot restart %s, which had %d%% of the traffic: %w", b.Release.Artifact, b.Weight, err), t.Stop(ctx, id))
 	}
 	shares := map[deploy.Group]int{id: b.Weight}
 	if live != "" {

@@ -108,7 +108,7 @@ func loadState(dir string) (state, error) {
 		err = json.Unmarshal(text, &s)
 	}
 	if err != nil {
-		return s, fmt.Errorf("%s: cannot be read; without it an older deployment could overwrite a newer one. Restore the file, or check the directory and remove it: %w",
+		return s, fmt.Errorf("cannot read %s, which keeps an older deployment from overwriting a newer one; restore the file, or check the directory and remove it: %w",
 			filepath.Join(dir, stateFile), err)
 	}
 	return s, nil

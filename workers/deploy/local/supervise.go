@@ -165,7 +165,7 @@ func lockFileExists(lock *os.File) bool {
 // ensureDir creates dir if necessary and returns its canonical path.
 func ensureDir(dir string) (string, error) {
 	if dir == "" {
-		return "", errors.New("no directory given (--dir)")
+		return "", errors.New("--dir is required")
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
@@ -232,7 +232,7 @@ func privateDir(in string) (string, error) {
 		return "", err
 	}
 	if !info.IsDir() || info.Mode().Perm() != 0o700 || !ownedByUs(info) {
-		return "", fmt.Errorf("%s must be a directory that only this user can use (mode 0700)", private)
+		return "", fmt.Errorf("%s must be a directory that only this user can access (mode 0700)", private)
 	}
 	return private, nil
 }

@@ -26,11 +26,11 @@ const defaultTimeout = 30 * time.Minute
 
 // The causes with which a supervisor cancels a deployment.
 var (
-	errSuperseded = errors.New("a newer grant of the environment has arrived")
+	errSuperseded = errors.New("superseded by a newer grant for the environment")
 	errShutdown   = errors.New("the environment's supervisor is shutting down")
 )
 
-var errStaleFence = errors.New("the environment has seen a newer grant than this one")
+var errStaleFence = errors.New("the environment already has a newer grant")
 
 // supervisor owns an environment's router, instances and deployments. Deployments run
 // here one at a time, regardless of what happens to the worker that requested them.
@@ -73,7 +73,7 @@ func (s *supervisor) update(change func(*state)) error {
 	next := s.state
 	change(&next)
 	if err := next.save(s.dir); err != nil {
-		return fmt.Errorf("the state of the environment cannot be saved: %w", err)
+		return fmt.Errorf("cannot save the environment's state: %w", err)
 	}
 	s.state = next
 	return nil
@@ -91,7 +91,7 @@ func (s *supervisor) restore() {
 		defer func() { s.turn <- struct{}{} }()
 		err := s.restartReleases()
 		if err != nil {
-			s.log.Error("the live release cannot be restored", "error", err)
+			s.log.Error("cannot restore the live release", "error", err)
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -219,12 +219,12 @@ func (s *supervisor) submit(r deploy.Request) (refused *events.Result, err error
 		return nil, errShutdown
 	}
 	if r.Fence.Before(s.state.Fence) {
-		return new(markUndone(workers.Fail("stale_fence", fmt.Sprintf("environment %q: grant %d.%d is older than its latest grant %d.%d; nothing was changed",
+		return new(markUndone(workers.Fail("stale_fence", fmt.Sprintf("environment %q: grant %d.%d is older than the latest grant %d.%d; nothing was changed",
 			r.Environment, r.Fence.Grant, r.Fence.Version, s.state.Fence.Grant, s.state.Fence.Version), false))), nil
 	}
 	for _, d := range s.deployments {
 		if d.finished() == nil && !d.request.Fence.Before(r.Fence) {
-			return new(markUndone(workers.Fail("busy", fmt.Sprintf("environment %q: attempt %s is already working on it under the same grant", r.Environment, d.request.Attempt), true))), nil
+			return new(markUndone(workers.Fail("busy", fmt.Sprintf("environment %q is busy: attempt %s is already in progress under the same grant", r.Environment, d.request.Attempt), true))), nil
 		}
 	}
 	if err := s.update(func(st *state) {
@@ -271,7 +271,7 @@ func (s *supervisor) settle(attempt string) error {
 	if s.knownLocked(attempt) {
 		return nil
 	}
-	r := markUndone(workers.Fail("not_started", "the attempt never reached the environment and will be refused if it arrives late", true))
+	r := markUndone(workers.Fail("not_started", "the attempt never reached the environment and will be rejected if it arrives late", true))
 	if err := s.update(func(st *state) { st.settle(attempt, r) }); err != nil {
 		return err
 	}
@@ -328,7 +328,7 @@ func (s *supervisor) runDeployment(d *deployment) {
 	}
 	s.addRequestCounts(d.request, &result)
 	result = s.secrets.redact(translateCancellation(result, context.Cause(ctx)))
-	s.log.Info("deployment ended", "attempt", d.request.Attempt, "outcome", result.Outcome, "artifact", d.request.Artifact)
+	s.log.Info("deployment finished", "attempt", d.request.Attempt, "outcome", result.Outcome, "artifact", d.request.Artifact)
 	if d.request.Action != "" && result.Outcome == events.Succeeded {
 		s.vacate(d.request.Action == deploy.ActionRemove)
 	}
@@ -345,7 +345,7 @@ func (s *supervisor) addRequestCounts(r deploy.Request, result *events.Result) {
 	case result.Outcome == events.Succeeded:
 		result.Outputs["requests"], result.Outputs["errors"] = requests, failed
 	case requests > 0 && result.Error != nil && r.Undo == "":
-		result.Error.Message += fmt.Sprintf("; it had answered %d requests, %d of them with an error", requests, failed)
+		result.Error.Message += fmt.Sprintf("; the new version served %d requests, of which %d failed", requests, failed)
 	}
 }
 
@@ -375,7 +375,7 @@ func (s *supervisor) rollout(ctx context.Context, d *deployment) events.Result {
 	}
 	strategy := deploy.Strategies()[d.request.Strategy]
 	if strategy == nil {
-		return markUndone(workers.Fail("invalid_input", fmt.Sprintf("strategy %q is not known to this supervisor", d.request.Strategy), false))
+		return markUndone(workers.Fail("invalid_input", fmt.Sprintf("this supervisor does not support strategy %q", d.request.Strategy), false))
 	}
 	if d.request.Step > 0 {
 		strategy = deploy.Canary(d.request.Weight)
@@ -395,9 +395,9 @@ func translateCancellation(r events.Result, cause error) events.Result {
 	}
 	switch {
 	case errors.Is(cause, errSuperseded):
-		r.Outcome, r.Error = events.Failed, &events.TaskError{Code: "stale_fence", Message: cause.Error() + "; its changes were rolled back"}
+		r.Outcome, r.Error = events.Failed, &events.TaskError{Code: "stale_fence", Message: cause.Error() + "; the changes were rolled back"}
 	case errors.Is(cause, errShutdown):
-		r.Outcome, r.Error = events.Failed, &events.TaskError{Code: "supervisor_stopped", Message: cause.Error() + "; its changes were rolled back", Retryable: true}
+		r.Outcome, r.Error = events.Failed, &events.TaskError{Code: "supervisor_stopped", Message: cause.Error() + "; the changes were rolled back", Retryable: true}
 	}
 	return r
 }

@@ -11,7 +11,7 @@ import (
 
 // The local target needs Unix process groups and file locks.
 func flock(string) (*os.File, error) {
-	return nil, errors.New("the local target needs Linux or another Unix")
+	return nil, errors.New("the local target requires Linux or another Unix system")
 }
 func detach(*exec.Cmd)                   {}
 func signalGroup(int, bool)              {}

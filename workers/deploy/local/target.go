@@ -79,7 +79,7 @@ func (t *target) Prepare(ctx context.Context, r deploy.Release) error {
 func portOwnerHint(dir string, port int) string {
 	for _, other := range Dirs(filepath.Dir(dir)) {
 		if st, err := loadState(other); err == nil && other != dir && st.Port == port && st.Live != nil {
-			return fmt.Sprintf("; environment %s uses it. To free it: penstock environments remove %s", st.Environment, st.Environment)
+			return fmt.Sprintf("; environment %s is using the port; to free it, run penstock environments remove %s", st.Environment, st.Environment)
 		}
 	}
 	return ""
@@ -156,7 +156,7 @@ func (t *target) RecordServed() {
 		}
 	})
 	if err != nil { // this must not delay a rollback
-		t.s.log.Warn("cannot save that an attempt serves traffic", "attempt", t.attempt, "error", err)
+		t.s.log.Warn("cannot record that the attempt is serving traffic", "attempt", t.attempt, "error", err)
 	}
 }
 
@@ -169,7 +169,7 @@ func (t *target) Verify(ctx context.Context, id deploy.Group) error {
 	if g.release.Settings.Health != deploy.HealthTCP { // a TCP service may not speak HTTP
 		for range g.release.Settings.Instances {
 			if err := t.s.router.check(ctx, t.routerPort, g.release.Settings.Health, g.release.Artifact); err != nil {
-				return &deploy.Failure{Code: "verify_failed", Message: "it was healthy, but did not respond through the router: " + err.Error(), Retryable: true}
+				return &deploy.Failure{Code: "verify_failed", Message: "the new version is healthy but did not respond through the router: " + err.Error(), Retryable: true}
 			}
 		}
 	}

@@ -165,8 +165,8 @@ func (v *taskSession) sendSecrets(ctx context.Context, c *client) error {
 	if v.request.Undo != "" { // the release that it restores has no secrets
 		return nil
 	}
-	return &unsentError{markUndone(workers.Fail("supervisor_outdated", fmt.Sprintf("the supervisor of environment %s is older than this worker and knows no secrets; "+
-		"replace it: penstock environments stop %s, and deploy again after half a minute", v.request.Environment, v.request.Environment), false))}
+	return &unsentError{markUndone(workers.Fail("supervisor_outdated", fmt.Sprintf("the supervisor of environment %s is older than this worker and does not support secrets; "+
+		"to replace it, run penstock environments stop %s and deploy again after 30 seconds", v.request.Environment, v.request.Environment), false))}
 }
 
 // transferArtifact copies the artifact to the site, if the request has one.

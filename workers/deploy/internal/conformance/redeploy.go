@@ -93,7 +93,7 @@ func missingArtifact(t *testing.T, s *testEnv) {
 	s.redeploy = events.KindRollback
 	for _, strategy := range []string{"recreate", "blue-green"} {
 		r := s.do(t.Context(), deployment("sha256:"+strings.Repeat("e", 64), strategy))
-		if r.Error == nil || r.Error.Code != "artifact_unavailable" || r.Error.Retryable || !strings.Contains(r.Error.Message, "build its commit again") {
+		if r.Error == nil || r.Error.Code != "artifact_unavailable" || r.Error.Retryable || !strings.Contains(r.Error.Message, "rebuild its commit") {
 			t.Errorf("%s: %s %+v", strategy, r.Outcome, r.Error)
 		}
 		s.want("facts", r.Facts, map[string]any{deploy.FactUndone: true})

@@ -33,7 +33,7 @@ func Invalid(r deploy.Request, kind string, err error) error {
 // Stale returns the failure for a request that a newer task in its environment has
 // superseded.
 func Stale(r deploy.Request) error {
-	return &deploy.Failure{Code: "stale_fence", Message: fmt.Sprintf("environment %q: grant %d.%d is older than its latest; nothing was changed", r.Environment, r.Fence.Grant, r.Fence.Version)}
+	return &deploy.Failure{Code: "stale_fence", Message: fmt.Sprintf("environment %q: grant %d.%d is older than the latest grant; nothing was changed", r.Environment, r.Fence.Grant, r.Fence.Version)}
 }
 
 // Failed returns the result for err, or for the interruption if ctx is done.
@@ -82,12 +82,12 @@ func Back(ctx context.Context, to deploy.Reporter, why error, limit time.Duratio
 	to.Progress(result.Error.Message)
 	back, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 	defer cancel()
-	err := errors.New("another worker looks after it")
+	err := errors.New("another worker has taken over")
 	if !errors.Is(context.Cause(ctx), workers.ErrStale) {
 		err = undo(back)
 	}
 	if err != nil {
-		return Unknown(context.WithoutCancel(ctx), "undo_failed", fmt.Sprintf("%s; going back failed too: %v; check the environment before the next deployment", result.Error.Message, err))
+		return Unknown(context.WithoutCancel(ctx), "undo_failed", fmt.Sprintf("%s; the rollback also failed: %v; check the environment before the next deployment", result.Error.Message, err))
 	}
 	return result
 }
@@ -129,7 +129,7 @@ func Expand(text string, variables map[string]string) (string, error) {
 		return value
 	})
 	if len(missing) > 0 {
-		return "", &deploy.Failure{Code: "invalid_target", Message: fmt.Sprintf("%q: there is no %s; there are $%s; give others with env in the state",
+		return "", &deploy.Failure{Code: "invalid_target", Message: fmt.Sprintf("%q: undefined variable %s (available: $%s); define more with env in the state",
 			text, strings.Join(missing, ", "), strings.Join(slices.Sorted(maps.Keys(variables)), ", $"))}
 	}
 	return out, nil

@@ -106,7 +106,7 @@ func (f *Frame) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter
 	}
 	e, err := f.open(ctx, Task{Request: r, To: to})
 	if err != nil {
-		return Unknown(ctx, "target_unavailable", "the worker was lost, and what it did is unknown: "+err.Error())
+		return Unknown(ctx, "target_unavailable", "the worker was lost, and the deployment's state is unknown: "+err.Error())
 	}
 	defer e.Close()
 	return f.trackEnvironment(r, e.Settle(ctx), to)
@@ -118,7 +118,7 @@ func (f *Frame) trackEnvironment(r deploy.Request, result events.Result, to depl
 		return result
 	}
 	if err := f.drift.track(r, result); err != nil {
-		to.Note("this worker will not notice if something else runs there: " + err.Error())
+		to.Note("this worker cannot monitor the environment for drift: " + err.Error())
 	}
 	return result
 }

@@ -34,6 +34,6 @@ func Primary(r deploy.Request) string {
 // the record.
 func NoteDrift(to deploy.Reporter, r deploy.Request, name, found string) {
 	if recorded := r.Artifacts[name]; !Same(found, recorded) {
-		to.Note(fmt.Sprintf("%s stays at %s, although %s is recorded: this deployment does not list it", name, events.ShortArtifact(found), events.ShortArtifact(recorded)))
+		to.Note(fmt.Sprintf("leaving %s at %s instead of the recorded %s because this deployment does not list it", name, events.ShortArtifact(found), events.ShortArtifact(recorded)))
 	}
 }

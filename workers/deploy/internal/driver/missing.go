@@ -22,8 +22,8 @@ const codeArtifactUnavailable = "artifact_unavailable"
 // ArtifactGone is the failure for an artifact that no longer exists in a place,
 // such as "the artifact store".
 func ArtifactGone(artifact, place string) *deploy.Failure {
-	return &deploy.Failure{Code: codeArtifactUnavailable, Message: fmt.Sprintf("artifact %s is not in %s, so nothing was changed; "+
-		"build its commit again and deploy that, or roll back to another version with --to", events.ShortArtifact(artifact), place)}
+	return &deploy.Failure{Code: codeArtifactUnavailable, Message: fmt.Sprintf("artifact %s not found in %s, so nothing was changed; "+
+		"rebuild its commit and deploy that, or roll back to another version with --to", events.ShortArtifact(artifact), place)}
 }
 
 // ArtifactUnavailable is the failure for an artifact that could not be fetched.
@@ -59,7 +59,7 @@ func CheckImages(ctx context.Context, r deploy.Request) error {
 		_, err = remote.Get(image.Repository.Digest(image.Digest), registry.Options(ctx, image.Repository.Registry)...)
 		response, ok := errors.AsType[*transport.Error](err)
 		if ok && slices.ContainsFunc(response.Errors, func(d transport.Diagnostic) bool { return d.Code == transport.ManifestUnknownErrorCode }) {
-			return ArtifactGone(version[name], "the registry "+host)
+			return ArtifactGone(version[name], "registry "+host)
 		}
 	}
 	return nil
