@@ -49,7 +49,7 @@ func (w *Worker) runAttempt(work, report context.Context, kind string, m Message
 		a.log = a.log.With("trace_id", parts[1], "span_id", parts[2])
 	}
 	if task.Kind != kind || task.Pool != w.Pool {
-		a.log.Error("dropped a task that is not for this worker but arrived on its subject", "kind", task.Kind, "pool", task.Pool)
+		a.log.Error("dropped a task that arrived on this worker's subject but is not for this worker", "kind", task.Kind, "pool", task.Pool)
 		a.ack()
 		return
 	}
@@ -125,7 +125,7 @@ func (a *attempt) start(ctx context.Context) bool {
 	defer cancel()
 	answer, sent, err := a.requestStart(ctx, acceptAny)
 	if err != nil {
-		a.log.Warn("the engine did not answer whether the task may start; returned the task", "error", err)
+		a.log.Warn("no response to the request to start the task; returned it to the queue", "error", err)
 		a.w.requeue(a.message, 2*time.Second)
 		return false
 	}
@@ -143,7 +143,7 @@ func (a *attempt) start(ctx context.Context) bool {
 	case events.StatusBusy:
 		a.w.requeue(a.message, max(time.Duration(answer.RetryAfter)*time.Millisecond, 100*time.Millisecond))
 	default:
-		a.log.Warn("the engine could not decide whether the task may start; returned the task", "status", answer.Status, "code", answer.Code, "reason", answer.Reason)
+		a.log.Warn("the engine could not authorize the task to start; returned it to the queue", "status", answer.Status, "code", answer.Code, "reason", answer.Reason)
 		a.w.requeue(a.message, 10*time.Second)
 	}
 	return false
@@ -171,7 +171,7 @@ func (a *attempt) reportStart(ctx context.Context) (since time.Time, ok bool) {
 	}
 	a.ack()
 	if isRejected(answer) {
-		a.log.Debug("another worker has the attempt; stopping the task", "reason", answer.Reason)
+		a.log.Debug("another worker owns the attempt; stopping the task", "reason", answer.Reason)
 		a.stale.Store(true)
 		a.cancel(ErrStale)
 		return sent, false
@@ -184,7 +184,7 @@ func (a *attempt) reportStart(ctx context.Context) (since time.Time, ok bool) {
 // responding.
 func (a *attempt) markDisconnected(limit time.Duration) {
 	if !a.disconnected.Swap(true) {
-		a.log.Warn("no heartbeat was answered; stopping the task", "for", limit)
+		a.log.Warn("no response to heartbeats; stopping the task", "for", limit)
 		a.cancel(errDisconnected)
 	}
 }
@@ -195,7 +195,7 @@ func (a *attempt) ack() {
 		return
 	}
 	if err := a.message.Ack(); err != nil {
-		a.log.Warn("could not acknowledge the message; it will be redelivered and refused", "error", err)
+		a.log.Warn("cannot acknowledge the message; it will be redelivered and rejected", "error", err)
 	}
 }
 
@@ -220,7 +220,7 @@ func (a *attempt) execute(ctx context.Context) events.Result {
 	if _, none := a.w.Kinds[a.task.Kind].(dirless); !none {
 		var err error
 		if dir, err = makeJobDir(a.w.dir); err != nil {
-			return Fail(codeDisk, "the worker could not create a directory for the task: "+err.Error(), true)
+			return Fail(codeDisk, "cannot create a directory for the task: "+err.Error(), true)
 		}
 		defer a.removeDir(dir)
 	}
@@ -253,7 +253,7 @@ func (a *attempt) rest() {
 
 func (a *attempt) removeDir(dir string) {
 	if err := removeAll(dir); err != nil {
-		a.log.Warn("the task's directory could not be removed", "dir", dir, "error", err)
+		a.log.Warn("cannot remove the task's directory", "dir", dir, "error", err)
 	}
 }
 
@@ -262,7 +262,7 @@ func (a *attempt) handle(ctx context.Context, job *Job) (result events.Result) {
 		if p := recover(); p != nil {
 			fmt.Fprintf(job.Note, "the worker panicked: %v\n\n%s\n", p, debug.Stack())
 			a.log.Error("the handler panicked", "panic", a.blanker.Load().Text(fmt.Sprint(p)))
-			result = Fail(events.CodeWorkerPanic, "the worker of kind "+a.task.Kind+" panicked; the task's output has the details", false)
+			result = Fail(events.CodeWorkerPanic, "the worker for task kind "+a.task.Kind+" panicked; see the task's output for details", false)
 		}
 	}()
 	return a.w.Kinds[a.task.Kind].Do(ctx, job)
@@ -287,7 +287,7 @@ func (a *attempt) reportResult(ctx context.Context, result events.Result) {
 	}
 	a.ack()
 	if !isApplied(answer) {
-		a.log.Warn("the task's result changes nothing", "outcome", result.Outcome, "status", answer.Status, "code", answer.Code, "reason", answer.Reason)
+		a.log.Warn("the engine ignored the task's result", "outcome", result.Outcome, "status", answer.Status, "code", answer.Code, "reason", answer.Reason)
 	}
 }
 
@@ -303,4 +303,4 @@ func (a *attempt) shouldReport(r events.Result) bool {
 }
 
 // errDisconnected is the context cause when heartbeats go unanswered.
-var errDisconnected = fmt.Errorf("the engine has not answered for half of the heartbeat timeout: %w", ErrStale)
+var errDisconnected = fmt.Errorf("the engine has not responded for half of the heartbeat timeout: %w", ErrStale)

@@ -9,9 +9,9 @@ import (
 
 // Reasons why a handler's context ended, as returned by context.Cause.
 var (
-	ErrCancelled = errors.New("the task was cancelled")
-	ErrTimeout   = errors.New("the task ran longer than its timeout")
-	ErrStale     = errors.New("the engine has given up on this attempt")
+	ErrCancelled = errors.New("the task was canceled")
+	ErrTimeout   = errors.New("the task exceeded its timeout")
+	ErrStale     = errors.New("the engine has abandoned this attempt")
 	ErrStopping  = errors.New("the worker is stopping")
 )
 

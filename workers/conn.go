@@ -41,7 +41,7 @@ type busConn struct {
 	sources    map[string]*bus.TaskSource
 }
 
-var errNoKeys = errors.New("the credential has no key for verifying tasks, and no engine has sent one yet, so no task can be trusted")
+var errNoKeys = errors.New("cannot verify tasks: the credential has no verification key, and no engine has sent one yet")
 
 // trustKeys trusts the keys in the engine's hello response.
 func (b *busConn) trustKeys(answer events.Answer) error {
@@ -50,7 +50,7 @@ func (b *busConn) trustKeys(answer events.Answer) error {
 	}
 	var info events.ServerInfo
 	if err := json.Unmarshal(answer.Result, &info); err != nil {
-		return fmt.Errorf("the engine's answer to the hello: %w", err)
+		return fmt.Errorf("invalid hello response from the engine: %w", err)
 	}
 	if len(info.TaskKeys) == 0 {
 		return nil

@@ -42,7 +42,7 @@ func openDir(parent string) (*workDir, error) {
 		}
 		lock.Close() // another worker removed it as abandoned just before it was locked
 	}
-	return nil, fmt.Errorf("directory %s: no subdirectory could be locked", parent)
+	return nil, fmt.Errorf("directory %s: cannot lock any subdirectory", parent)
 }
 
 func (d *workDir) close() {

@@ -27,7 +27,7 @@ func (a *attempt) keepAlive(ctx context.Context, answered time.Time) {
 			}
 			answered = time.Now() // further heartbeats only tell the engine that a result is coming
 		case answer.Verdict == events.Stale, isRejected(answer):
-			a.log.Warn("the engine has given up on this attempt; it is ended", "reason", answer.Reason)
+			a.log.Warn("the engine has abandoned this attempt; stopping the task", "reason", answer.Reason)
 			a.stale.Store(true)
 			a.cancel(ErrStale)
 			return

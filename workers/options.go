@@ -85,10 +85,10 @@ var defaultTiming = timing{fetch: time.Second, slotWait: time.Second, request: 5
 // New validates the options and returns a Worker. Call Run to start it.
 func New(o Options) (*Worker, error) {
 	if o.Conn == nil {
-		return nil, errors.New("worker: no connection to the bus was given")
+		return nil, errors.New("worker: a bus connection is required")
 	}
 	if len(o.Kinds) == 0 {
-		return nil, errors.New("worker: no kinds were given, so there is nothing to do")
+		return nil, errors.New("worker: at least one task kind is required")
 	}
 	for kind, h := range o.Kinds {
 		if kind == "" || h == nil {
@@ -96,7 +96,7 @@ func New(o Options) (*Worker, error) {
 		}
 	}
 	if o.Concurrency < 0 {
-		return nil, fmt.Errorf("worker: concurrency %d: it must be at least 1", o.Concurrency)
+		return nil, fmt.Errorf("worker: concurrency must be at least 1, got %d", o.Concurrency)
 	}
 	host, err := os.Hostname()
 	if err != nil {

@@ -209,7 +209,7 @@ func (o *output) emit(c events.Chunk) {
 		o.stalled = false
 	} else if !o.stalled {
 		o.stalled = true
-		o.log.Warn("the bus does not accept the task's output; part of it is missing")
+		o.log.Warn("the bus is not accepting the task's output; some output was dropped")
 	}
 }
 
@@ -257,7 +257,7 @@ func (o *output) close() {
 	end := o.tail.kept()
 	left := o.tail.omitted
 	if left > 0 {
-		o.push("worker", fmt.Appendf(nil, "\n… %d bytes of the output are left out here …\n", left))
+		o.push("worker", fmt.Appendf(nil, "\n… %d bytes of output omitted …\n", left))
 	}
 	for _, s := range end {
 		o.push(s.stream, s.text)

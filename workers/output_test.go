@@ -120,7 +120,7 @@ func TestOutput_TruncatedWithNotice(t *testing.T) {
 	if n := len(out) + len(errs); n > 1000 || n < 750 || !strings.HasPrefix(out, "xxx") || !strings.HasSuffix(out, "\nmore\n") {
 		t.Errorf("%d bytes were kept, want the beginning and the end:\n%s", n, out)
 	}
-	if said := b.text("t1", "worker"); !strings.Contains(said, fmt.Sprintf("%d bytes of the output are left out here", 701+701+5-len(out)-len(errs))) {
+	if said := b.text("t1", "worker"); !strings.Contains(said, fmt.Sprintf("%d bytes of output omitted", 701+701+5-len(out)-len(errs))) {
 		t.Errorf("what is left out is told as %q", said)
 	}
 	if notes := b.text("t1", "worker"); !strings.Contains(notes, "still speak") || !strings.Contains(notes, "1000 bytes") {

@@ -25,7 +25,7 @@ func normalizeResult(task *events.Task, r events.Result, disconnected bool) even
 		r = disconnectedResult()
 	}
 	if problem := resultProblem(r); problem != "" {
-		return Fail(events.CodeBadResult, "the worker of kind "+task.Kind+" returned an invalid result: "+problem, false)
+		return Fail(events.CodeBadResult, "the worker for task kind "+task.Kind+" returned an invalid result: "+problem, false)
 	}
 	for _, part := range []struct {
 		name  string
@@ -34,10 +34,10 @@ func normalizeResult(task *events.Task, r events.Result, disconnected bool) even
 	}{{"outputs", r.Outputs, maxOutputs}, {"facts", r.Facts, maxFacts}} {
 		size, err := sizeOf(part.value)
 		if err != nil {
-			return Fail(events.CodeBadResult, fmt.Sprintf("the %s are not JSON: %v", part.name, err), false)
+			return Fail(events.CodeBadResult, fmt.Sprintf("cannot encode the %s as JSON: %v", part.name, err), false)
 		}
 		if size > part.limit {
-			return Fail(events.CodeResultLarge, fmt.Sprintf("the %s are %d bytes of JSON, the maximum is %d; store large values as an artifact and return its digest",
+			return Fail(events.CodeResultLarge, fmt.Sprintf("the %s are too large (%d bytes of JSON, limit %d); store large values as an artifact and return its digest",
 				part.name, size, part.limit), false)
 		}
 	}
@@ -61,7 +61,7 @@ func resultProblem(r events.Result) string {
 		return fmt.Sprintf("outcome %q is not one of succeeded, failed, timedOut, cancelled, inconclusive", r.Outcome)
 	}
 	if r.Error != nil && r.Error.Code == "" && r.Outcome != events.Succeeded {
-		return "its error has no code"
+		return "the error has no code"
 	}
 	return ""
 }
@@ -70,7 +70,7 @@ func resultProblem(r events.Result) string {
 // because the engine did not respond. It is a retryable failure, not a
 // cancellation.
 func disconnectedResult() events.Result {
-	return Fail(events.CodeWorkerLost, "the worker got no answer from the engine for half of the heartbeat timeout and stopped the task", true)
+	return Fail(events.CodeWorkerLost, "the worker stopped the task because the engine did not respond for half of the heartbeat timeout", true)
 }
 
 func sizeOf(m map[string]any) (int, error) {

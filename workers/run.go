@@ -67,10 +67,10 @@ func (w *Worker) stopRestingTasks() {
 
 func (w *Worker) drain(timeout time.Duration, stop context.CancelCauseFunc, abandon context.CancelFunc) error {
 	if n := len(w.slots); n > 0 {
-		w.Log.Info("worker is stopping and waits for running tasks", "tasks", n, "atMost", timeout)
+		w.Log.Info("worker is stopping; waiting for running tasks", "tasks", n, "atMost", timeout)
 	}
 	if !waitFor(&w.handlers, timeout) {
-		w.Log.Warn("cancelling running tasks because the worker is stopping", "tasks", len(w.slots))
+		w.Log.Warn("canceling running tasks because the worker is stopping", "tasks", len(w.slots))
 		stop(ErrStopping)
 		if !waitFor(&w.handlers, w.times.handlerExit) {
 			return fmt.Errorf("worker: these tasks ignored the request to stop: %s", strings.Join(w.activeTaskIDs(), ", "))
@@ -117,7 +117,7 @@ func (w *Worker) serve(ctx, work, report context.Context, kind string) {
 			continue
 		}
 		if failures > 0 {
-			w.Log.Info("tasks can be fetched again", "kind", kind)
+			w.Log.Info("resumed fetching tasks", "kind", kind)
 		}
 		failures = 0
 		w.dispatch(ctx, work, report, kind, msgs)
@@ -181,7 +181,7 @@ func (w *Worker) waitForSlot(ctx context.Context) bool {
 
 func (w *Worker) requeue(m Message, delay time.Duration) {
 	if err := m.Nak(delay); err != nil {
-		w.Log.Warn("could not return the task; it is redelivered after 30 s", "task", m.Task().ID, "error", err)
+		w.Log.Warn("cannot return the task to the queue; it will be redelivered after 30s", "task", m.Task().ID, "error", err)
 	}
 }
 
@@ -200,9 +200,9 @@ func (w *Worker) helloLoop(ctx context.Context) {
 		}
 		if (err == nil) != healthy && ctx.Err() == nil {
 			if healthy = err == nil; healthy {
-				w.Log.Info("the engine answers again")
+				w.Log.Info("the engine is responding again")
 			} else {
-				w.Log.Warn("the engine refused this worker's registration; retrying", "error", err)
+				w.Log.Warn("the engine rejected this worker's registration; retrying", "error", err)
 			}
 		}
 	}
@@ -223,7 +223,7 @@ func (w *Worker) notifyGreeted(answer events.Answer) error {
 	}
 	var info events.ServerInfo
 	if err := json.Unmarshal(answer.Result, &info); err != nil {
-		return fmt.Errorf("the engine's answer to the hello: %w", err)
+		return fmt.Errorf("invalid hello response from the engine: %w", err)
 	}
 	w.Greeted(info)
 	return nil
@@ -242,7 +242,7 @@ func (w *Worker) sendBye() {
 	h := w.hello()
 	h.Bye = true
 	if _, err := w.sendHello(context.Background(), h, w.times.request); err != nil {
-		w.Log.Debug("could not tell the engine that this worker has stopped", "error", err)
+		w.Log.Debug("cannot notify the engine that this worker has stopped", "error", err)
 	}
 }
 

@@ -46,7 +46,7 @@ func (j *Job) Environ(ctx context.Context, variables map[string]string) ([]strin
 	if len(values) > 0 && j.privateDir != nil {
 		dir, err := j.privateDir()
 		if err != nil {
-			return nil, &events.TaskError{Code: codeDisk, Message: "the worker could not create a directory for the task's secrets: " + err.Error(), Retryable: true}
+			return nil, &events.TaskError{Code: codeDisk, Message: "cannot create a directory for the task's secrets: " + err.Error(), Retryable: true}
 		}
 		if err := secret.WriteFiles(dir, values, 0o600); err != nil {
 			return nil, err
@@ -94,5 +94,5 @@ func (a *attempt) maskResult(r events.Result) events.Result {
 // secretsGoneResult is the result of a task whose secret inputs are no longer
 // available.
 func secretsGoneResult() events.Result {
-	return Fail("secret_gone", "the values of the task's secret inputs are gone, for example after a restore; penstock retry asks for them again", false)
+	return Fail("secret_gone", "the task's secret inputs are no longer available, for example after a restore; run penstock retry to enter them again", false)
 }

@@ -65,7 +65,7 @@ func TestSecrets_VisibleOnlyToHandler(t *testing.T) {
 func TestATaskWithoutItsSecretFails(t *testing.T) {
 	job := &workers.Job{Task: events.Task{Environment: &events.TaskEnvironment{Secrets: map[string]string{"db": "env:TEST_UNSET"}}}}
 	env, err := job.Environ(t.Context(), nil)
-	if failed, ok := errors.AsType[*events.TaskError](err); !ok || env != nil || failed.Message != "secret db, env:TEST_UNSET: the variable is not set in this worker" {
+	if failed, ok := errors.AsType[*events.TaskError](err); !ok || env != nil || failed.Message != "secret db, env:TEST_UNSET: the variable is not set on this worker" {
 		t.Errorf("got %v, %v", env, err)
 	}
 }

@@ -142,11 +142,11 @@ func parseInputs(job *workers.Job) (in inputs, err error) {
 	}
 	for name, file := range map[string]string{"artifact": in.Artifact, "dockerfile": in.Dockerfile} {
 		if file != "" && !filepath.IsLocal(filepath.FromSlash(file)) {
-			return in, kind.Fail(kind.BadInputs, "%s %q: give a path inside the checkout", name, file)
+			return in, kind.Fail(kind.BadInputs, "%s %q must be a path inside the checkout", name, file)
 		}
 	}
 	if in.Image == "" && (in.Dockerfile != "" || in.Base != "" || len(in.Platforms) > 0) {
-		return in, kind.Fail(kind.BadInputs, "dockerfile, base and platforms are for images: name one with `image`")
+		return in, kind.Fail(kind.BadInputs, "dockerfile, base and platforms apply only to images; set `image`")
 	}
 	return in, nil
 }
@@ -206,11 +206,11 @@ func openArtifact(p plan) (*os.File, error) {
 	defer root.Close()
 	// Stat first, because opening a named pipe would block forever.
 	if info, err := root.Stat(filepath.FromSlash(p.artifact)); err == nil && !info.Mode().IsRegular() {
-		return nil, kind.Fail("no_artifact", "artifact %s is not a file: let the command pack it, for example with tar", p.artifact)
+		return nil, kind.Fail("no_artifact", "artifact %s is not a file; have the command archive it, for example with tar", p.artifact)
 	}
 	file, err := root.Open(filepath.FromSlash(p.artifact))
 	if err != nil {
-		return nil, kind.Fail("no_artifact", "the command succeeded but left no readable file %s: %v", p.artifact, errors.Unwrap(err))
+		return nil, kind.Fail("no_artifact", "the command succeeded but did not create a readable file %s: %v", p.artifact, errors.Unwrap(err))
 	}
 	return file, nil
 }
@@ -229,5 +229,5 @@ func storeSBOM(ctx context.Context, job *workers.Job, p product) (map[string]any
 }
 
 func storeFailed(name string, err error) error {
-	return &events.TaskError{Code: "store_failed", Message: fmt.Sprintf("%s could not be stored: %v", name, err), Retryable: true}
+	return &events.TaskError{Code: "store_failed", Message: fmt.Sprintf("cannot store %s: %v", name, err), Retryable: true}
 }

@@ -336,7 +336,7 @@ func TestUnknownAuthorsAreLeftOut(t *testing.T) {
 	if authors, known := res.Facts["authors"]; known {
 		t.Errorf("authors are said to be %v", authors)
 	}
-	if reason, _ := res.Facts["authorsReason"].(string); !strings.Contains(reason, "no author address") {
+	if reason, _ := res.Facts["authorsReason"].(string); !strings.Contains(reason, "no author email address") {
 		t.Errorf("the reason is %q", reason)
 	}
 }

@@ -54,16 +54,16 @@ func (h *handler) newDockerBuilder(ctx context.Context, job *workers.Job, in inp
 	d := &dockerBuilder{h: h, job: job, env: env, file: file, dir: dir}
 	if _, err := d.query(ctx, "version", "--format", "{{.Server.Version}}"); err != nil {
 		if ctx.Err() == nil && in.Dockerfile == "" && isFile(dir, "go.mod") {
-			fmt.Fprintf(job.Note, "the image is built without the Dockerfile, because no Docker engine answers: %v\n", err)
+			fmt.Fprintf(job.Note, "building the image without the Dockerfile because no Docker engine is reachable: %v\n", err)
 			return nil, nil
 		}
 		return nil, &events.TaskError{Code: "no_docker", Retryable: true,
-			Message: fmt.Sprintf("the Dockerfile needs a Docker engine, and none answers this worker (%v): start one, or set DOCKER_HOST for the worker", err)}
+			Message: fmt.Sprintf("the Dockerfile requires a Docker engine, but this worker cannot reach one (%v); start Docker, or set DOCKER_HOST for the worker", err)}
 	}
 	_, err = d.query(ctx, "buildx", "version")
 	d.buildx = err == nil
 	if len(in.Platforms) > 1 && !d.buildx {
-		return nil, kind.Fail("no_platform", "an image for several platforms needs docker buildx, which this worker lacks: install it, or build for one platform")
+		return nil, kind.Fail("no_platform", "a multi-platform image requires docker buildx; install it on this worker, or build for one platform")
 	}
 	if len(in.Command) == 0 {
 		return d, nil
@@ -152,7 +152,7 @@ func (d *dockerBuilder) push(ctx context.Context, to registry.Reference) (digest
 	}
 	text := logTail.Lines(5)
 	if _, err := d.query(ctx, "image", "rm", "--no-prune", to.String()); err != nil {
-		fmt.Fprintf(d.job.Note, "the image stays on the Docker engine: %v\n", err)
+		fmt.Fprintf(d.job.Note, "cannot remove the image from the Docker engine: %v\n", err)
 	}
 	found := pushedDigestPattern.FindStringSubmatch(text)
 	switch {

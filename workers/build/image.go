@@ -53,7 +53,7 @@ func (h *handler) buildImage(ctx context.Context, job *workers.Job, in inputs, s
 		to.Digest, prod.file = digest, file
 	}
 	took = time.Since(start)
-	job.Progress("storing the bill of materials")
+	job.Progress("storing the SBOM")
 	found, err := registry.Find(ctx, to)
 	if err != nil {
 		return nil, 0, err
@@ -74,11 +74,11 @@ func targetReference(in inputs, commit string) (registry.Reference, error) {
 		return to, err
 	}
 	if to.Tag != "" || to.Digest != "" {
-		return to, kind.Fail(kind.BadInputs, "image: write %s without a tag; the image gets the commit as its tag", to.Name)
+		return to, kind.Fail(kind.BadInputs, "image: specify %s without a tag; the image is tagged with the commit", to.Name)
 	}
 	for _, p := range in.Platforms {
 		if want, err := v1.ParsePlatform(p); err != nil || want.OS == "" || want.Architecture == "" {
-			return to, kind.Fail(kind.BadInputs, "platforms: %q is not a platform; one is linux/arm64", p)
+			return to, kind.Fail(kind.BadInputs, "platforms: invalid platform %q; use a value like linux/arm64", p)
 		}
 	}
 	to.Tag = commit
@@ -114,7 +114,7 @@ func (h *handler) pack(ctx context.Context, job *workers.Job, in inputs, src *gi
 	}
 	base, err := registry.Parse(in.Base)
 	if in.Base != "" && err == nil && base.Digest == "" {
-		err = kind.Fail(kind.BadInputs, "base: name %s by its digest, so that a commit always makes the same image: %s@sha256:…", in.Base, base.Name)
+		err = kind.Fail(kind.BadInputs, "base: pin %s by digest so that builds are reproducible: %s@sha256:…", in.Base, base.Name)
 	}
 	if in.Base != "" && err != nil {
 		return nil, "", err
@@ -173,16 +173,16 @@ func checkExecutable(program, arch string, noBase bool) error {
 	f, err := elf.Open(program)
 	if err != nil {
 		if noBase {
-			return kind.Fail("no_program", "an image without a base needs a program for Linux, and the build has made something else: set `base`, or write a Dockerfile")
+			return kind.Fail("no_program", "the build did not produce a Linux executable, which an image without a base requires; set `base`, or write a Dockerfile")
 		}
 		return nil
 	}
 	defer f.Close()
 	if want, known := elfMachines[arch]; known && f.Machine != want {
-		return kind.Fail("no_platform", "the command has built a program for %v and not for %s: it has to follow GOARCH, or write a Dockerfile", f.Machine, arch)
+		return kind.Fail("no_platform", "the command built an executable for %v instead of %s; make it honor GOARCH, or write a Dockerfile", f.Machine, arch)
 	}
 	if noBase && slices.ContainsFunc(f.Progs, func(p *elf.Prog) bool { return p.Type == elf.PT_INTERP }) {
-		return kind.Fail("no_program", "the program needs shared libraries, which an image without a base lacks: link it statically, set `base`, or write a Dockerfile")
+		return kind.Fail("no_program", "the executable needs shared libraries, which an image without a base does not have; link it statically, set `base`, or write a Dockerfile")
 	}
 	return nil
 }

@@ -91,12 +91,12 @@ func TestImage_WithBase(t *testing.T) {
 	wantFailure(t, res, "no_program", false, "set `base`")
 	with["base"] = host + "/base:1"
 	_, res = runBuild(t, with)
-	wantFailure(t, res, "bad_inputs", false, "by its digest")
+	wantFailure(t, res, "bad_inputs", false, "by digest")
 	with["base"] = host + "/base@" + digest
 	mustBuild(t, with)
 	with["platforms"] = []string{"linux/arm64"}
 	_, res = runBuild(t, with)
-	wantFailure(t, res, "no_platform", false, "is for linux/amd64 and not for linux/arm64")
+	wantFailure(t, res, "no_platform", false, "is built for linux/amd64, not linux/arm64")
 	with["image"] = host + "/shop:1"
 	_, res = runBuild(t, with)
 	wantFailure(t, res, "bad_inputs", false, "without a tag")

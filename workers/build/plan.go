@@ -36,7 +36,7 @@ func (h *handler) plan(ctx context.Context, job *workers.Job, in inputs, src *gi
 	case slices.ContainsFunc([]string{"GNUmakefile", "makefile", "Makefile"}, func(f string) bool { return isFile(dir, f) }):
 		p.command = []string{"make"}
 	default:
-		return plan{}, kind.Fail("no_build_command", "commit %s has neither go.mod nor Makefile in %s: set `command` and `artifact`",
+		return plan{}, kind.Fail("no_build_command", "commit %s has no go.mod or Makefile in %s; set `command` and `artifact`",
 			src.Commit, describeDirectory(in.Directory))
 	}
 	if p.artifact == "" {
@@ -82,10 +82,10 @@ func (h *handler) mainPackage(ctx context.Context, p plan) (string, error) {
 	err := proc.Run(ctx, proc.Command{Dir: p.dir, Env: p.env, Stdout: &out, Stderr: &tail, Grace: h.Grace,
 		Args: append([]string{"go", "list", "-e", "-find", "-f", "{{.Name}}\t{{.Module.Dir}}\t{{.Dir}}\t{{.ImportPath}}"}, patterns...)})
 	if _, missing := errors.AsType[*proc.StartError](err); missing {
-		return "", kind.Fail("build_failed", "the module cannot be built: %v", err)
+		return "", kind.Fail("build_failed", "cannot build the module: %v", err)
 	}
 	if err != nil {
-		return "", kind.Fail("build_failed", "the module cannot be read: %v\n%s", err, tail.Lines(10))
+		return "", kind.Fail("build_failed", "cannot read the module: %v\n%s", err, tail.Lines(10))
 	}
 	var mains []string
 	for line := range strings.Lines(out.String()) {
@@ -102,9 +102,9 @@ func (h *handler) mainPackage(ctx context.Context, p plan) (string, error) {
 	case 1:
 		return mains[0], nil
 	case 0:
-		return "", kind.Fail("no_build_command", "the module has no main package in its directory or below ./cmd: set `command` and `artifact`")
+		return "", kind.Fail("no_build_command", "the module has no main package in its directory or under ./cmd; set `command` and `artifact`")
 	}
-	return "", kind.Fail("no_build_command", "the module has several main packages (%s): choose one with `command` and `artifact`", strings.Join(mains, ", "))
+	return "", kind.Fail("no_build_command", "the module has several main packages (%s); choose one with `command` and `artifact`", strings.Join(mains, ", "))
 }
 
 var majorVersion = regexp.MustCompile(`^v[0-9]+$`)
@@ -127,5 +127,5 @@ func describeDirectory(directory string) string {
 	if directory == "" {
 		return "its root directory"
 	}
-	return fmt.Sprintf("its directory %s", directory)
+	return fmt.Sprintf("directory %s", directory)
 }

@@ -62,7 +62,7 @@ func billOfMaterials(p product) (document io.Reader, components int, err error) 
 	bom.Properties = &[]cdx.Property{{Name: "penstock:source", Value: source}, {Name: "penstock:commit", Value: p.commit}}
 	var b bytes.Buffer
 	if err := cdx.NewBOMEncoder(&b, cdx.BOMFileFormatJSON).SetPretty(true).EncodeVersion(bom, cdx.SpecVersion1_6); err != nil {
-		return nil, 0, fmt.Errorf("the bill of materials cannot be written: %w", err)
+		return nil, 0, fmt.Errorf("cannot write the SBOM: %w", err)
 	}
 	return &b, len(parts), nil
 }

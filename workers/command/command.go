@@ -82,14 +82,14 @@ func parseInputs(with map[string]any) (in inputs, err error) {
 		return in, fmt.Errorf("inputs: %w", err)
 	}
 	if len(in.Run) == 0 || in.Run[0] == "" {
-		return in, errors.New("input run is empty: give the program and its arguments, as in [make, test]")
+		return in, errors.New("input run is empty; set it to a program and its arguments, such as [make, test]")
 	}
 	if (in.Repository == "") != (in.Commit == "") {
-		return in, errors.New("inputs repository and commit must be given together")
+		return in, errors.New("inputs repository and commit must be set together")
 	}
 	for _, name := range slices.Sorted(maps.Keys(in.Env)) {
 		if !envNamePattern.MatchString(name) {
-			return in, fmt.Errorf("input env: %q is not the name of a variable", name)
+			return in, fmt.Errorf("input env: %q is not a valid variable name", name)
 		}
 	}
 	return in, nil

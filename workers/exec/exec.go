@@ -61,7 +61,7 @@ var _ workers.Handler = Handler{}
 func (h Handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	task, err := json.Marshal(job.Task)
 	if err != nil {
-		return workers.Fail(CodeStartFailed, "the task is not JSON: "+err.Error(), false)
+		return workers.Fail(CodeStartFailed, "cannot encode the task as JSON: "+err.Error(), false)
 	}
 	var tail proc.Tail
 	result := &limitedBuffer{}
@@ -72,7 +72,7 @@ func (h Handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	case ctx.Err() != nil:
 		return workers.Interrupted(ctx)
 	case failed.Code == secret.CodeNotAllowed: // the program may resolve the task's references itself
-		fmt.Fprintf(job.Note, "%s; the program gets no secrets, only the references in its task\n", failed.Message)
+		fmt.Fprintf(job.Note, "%s; the program receives only the secret references in its task, not their values\n", failed.Message)
 	default:
 		return events.Result{Outcome: events.Failed, Error: failed}
 	}
@@ -136,7 +136,7 @@ func (h Handler) buildResult(ctx context.Context, err error, out *limitedBuffer,
 // sets the outcome explicitly.
 func parseResult(out *limitedBuffer) (result events.Result, hasOutcome bool, problem error) {
 	if out.overflow {
-		return result, false, fmt.Errorf("it is longer than %d bytes", maxResult)
+		return result, false, fmt.Errorf("the output exceeds %d bytes", maxResult)
 	}
 	text, err := events.Text(out.buf.Bytes())
 	if err != nil { // the work is already done, so replace invalid characters instead of failing
@@ -148,7 +148,7 @@ func parseResult(out *limitedBuffer) (result events.Result, hasOutcome bool, pro
 	}
 	var members map[string]any
 	if err := events.DecodeJSON(text, &members); err != nil || members == nil {
-		return result, false, fmt.Errorf("standard output is not one JSON object (logs belong on standard error): %s", excerpt(text))
+		return result, false, fmt.Errorf("standard output must be a single JSON object (write logs to standard error), got %s", excerpt(text))
 	}
 	if _, hasOutcome = members["outcome"]; !hasOutcome {
 		return events.Result{Outcome: events.Succeeded, Outputs: members}, false, nil

@@ -106,7 +106,7 @@ func (g *git) listAncestors(ctx context.Context, c *Checkout, deployed []string)
 	for _, name := range deployed[:min(len(deployed), maxCompared)] {
 		other, resolveErr := g.resolveCommit(ctx, name)
 		if resolveErr != nil { // after a force push, for example
-			fmt.Fprintf(g.note, "%s cannot be compared with %s: %v\n", short(c.Commit), name, resolveErr)
+			fmt.Fprintf(g.note, "cannot compare %s with %s: %v\n", short(c.Commit), name, resolveErr)
 			continue
 		}
 		added, compareErr := g.compareCommits(ctx, c, other)
@@ -145,7 +145,7 @@ func (g *git) newestCommits(ctx context.Context, commit string) ([]graphCommit, 
 	for line := range strings.Lines(out) {
 		fields := strings.Fields(line)
 		if len(fields) < 2 || !isFullName(fields[1]) {
-			return nil, fmt.Errorf("git rev-list returned the unreadable line %q", line)
+			return nil, fmt.Errorf("cannot parse git rev-list output %q", line)
 		}
 		seconds, err := strconv.ParseInt(fields[0], 10, 40)
 		if err != nil { // a commit can claim any time
@@ -228,7 +228,7 @@ func (g *git) countCommits(ctx context.Context, commits string) (int, error) {
 	}
 	n, err := strconv.Atoi(strings.TrimSpace(out))
 	if err != nil {
-		return 0, fmt.Errorf("git rev-list returned %q for a number", out)
+		return 0, fmt.Errorf("git rev-list returned %q, expected a number", out)
 	}
 	return n, nil
 }

@@ -86,7 +86,7 @@ func (b *Branch) File(ctx context.Context, name string) ([]byte, error) {
 		return nil, &Error{Code: CodeNoSuchFile, Message: fmt.Sprintf("%s has no file %s", where, name)}
 	}
 	if f.size > maxFile {
-		return nil, &Error{Code: CodeNoSuchFile, Message: fmt.Sprintf("%s in %s has %d bytes; the limit is %d", name, where, f.size, maxFile)}
+		return nil, &Error{Code: CodeNoSuchFile, Message: fmt.Sprintf("%s in %s is too large (%d bytes, limit %d)", name, where, f.size, maxFile)}
 	}
 	text, err := b.git.run(ctx, "cat-file", "blob", f.blob)
 	return []byte(text), b.git.cloneError(err)
@@ -100,7 +100,7 @@ type treeEntry struct {
 
 func (b *Branch) lookupFile(ctx context.Context, name string) (f treeEntry, err error) {
 	if !fs.ValidPath(name) || name == "." {
-		return f, &Error{Code: CodeNoSuchFile, Message: fmt.Sprintf("%q is no path of a file in a repository; write it like shop/production/kustomization.yaml", name)}
+		return f, &Error{Code: CodeNoSuchFile, Message: fmt.Sprintf("invalid repository file path %q; use a path like shop/production/kustomization.yaml", name)}
 	}
 	out, err := b.git.run(ctx, "ls-tree", "-z", "--long", "--full-tree", b.Tip, "--", name)
 	head, _, _ := strings.Cut(out, "\t")
@@ -217,7 +217,7 @@ func (b *Branch) writeTree(ctx context.Context, base, file string, content []byt
 // *Error.
 func (g *git) commitError(err error) error {
 	if gitErr, ok := errors.AsType[*gitclient.Error](err); ok {
-		return &Error{Code: CodePushFailed, Message: "git could not make the commit: " + gitErr.Error()}
+		return &Error{Code: CodePushFailed, Message: "cannot create the commit: " + gitErr.Error()}
 	}
 	return err
 }

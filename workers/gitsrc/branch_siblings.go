@@ -53,11 +53,11 @@ func (b *Branch) pushError(err error, branch string) error {
 	where := b.describeBranch(branch)
 	switch {
 	case gitclient.Says(err, "(fetch first)", "(non-fast-forward)", "(stale info)", "cannot lock ref", "incorrect old value", "failed to update ref"):
-		return &Error{Code: CodeOvertaken, Message: "others have pushed to " + where, Retryable: true}
+		return &Error{Code: CodeOvertaken, Message: "someone else pushed to " + where, Retryable: true}
 	case gitclient.Says(err, "[remote rejected]") || isPermanent(err):
-		return &Error{Code: CodePushRefused, Message: fmt.Sprintf("%s takes no commit from this worker: %s; allow its user to push there, or bring the change by a merge request", where, remoteMessage(gitErr))}
+		return &Error{Code: CodePushRefused, Message: fmt.Sprintf("%s rejected this worker's push: %s; give the worker's user push access, or use a merge request", where, remoteMessage(gitErr))}
 	default:
-		return &Error{Code: CodePushFailed, Message: fmt.Sprintf("the commit could not be pushed to %s: %v", where, err), Retryable: true}
+		return &Error{Code: CodePushFailed, Message: fmt.Sprintf("cannot push the commit to %s: %v", where, err), Retryable: true}
 	}
 }
 

@@ -80,7 +80,7 @@ func (g *git) addHistoryCommits(ctx context.Context, h *events.CommitHistory, co
 	for i, line := range lines {
 		parts := strings.SplitN(line, "\x00", 4)
 		if len(parts) != 4 {
-			return errors.New("git log returned an unreadable entry")
+			return errors.New("cannot parse git log output")
 		}
 		indexOf[parts[0]], parents[i] = i, strings.Fields(parts[1])
 		h.Commits = append(h.Commits, events.HistoryCommit{Commit: parts[0], Subject: oneLine(parts[3]), Author: normalizeEmail(parts[2])})

@@ -107,7 +107,7 @@ func (g *git) cloneError(err error) error {
 	if _, ok := errors.AsType[*gitclient.Error](err); !ok { // nil, or the context has ended
 		return err
 	}
-	return &Error{Code: CodeCloneFailed, Retryable: !isPermanent(err), Message: fmt.Sprintf("repository %s could not be fetched: %v", gitclient.Redact(g.repository), err)}
+	return &Error{Code: CodeCloneFailed, Retryable: !isPermanent(err), Message: fmt.Sprintf("cannot fetch repository %s: %v", gitclient.Redact(g.repository), err)}
 }
 
 // isPermanent reports whether git's message shows that a retry cannot help. Any
@@ -179,7 +179,7 @@ func (g *git) noSuchCommit(name string) *Error {
 	if !isFullName(name) {
 		message = fmt.Sprintf("repository %s has no tag or branch %s", gitclient.Redact(g.repository), name)
 		if isHex(name) {
-			message += "; give a commit by its full name of 40 digits"
+			message += "; specify a commit by its full 40-character SHA"
 		}
 	}
 	return &Error{Code: CodeNoSuchCommit, Message: message}

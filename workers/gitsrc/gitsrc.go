@@ -109,7 +109,7 @@ func Clone(ctx context.Context, r Request) (*Checkout, error) {
 		}
 	}
 	if r.Commit == "" {
-		return nil, badSource("commit is empty: name the commit, tag or branch to fetch")
+		return nil, badSource("commit is empty; set it to the commit, tag or branch to fetch")
 	}
 	g := &git{dir: r.Dir, repository: r.Repository, note: r.Note, fetched: map[string]fetchResult{}}
 	return g.clone(ctx, r)
@@ -159,6 +159,6 @@ func (g *git) noteMissingContent(ctx context.Context) {
 		return
 	}
 	if filter, _ := g.run(ctx, "config", "--get-regexp", `^filter\.lfs\.(smudge|process)$`); filter == "" {
-		fmt.Fprintln(g.note, "files in Git LFS are only pointers here; install git-lfs for the worker's user (git lfs install)")
+		fmt.Fprintln(g.note, "Git LFS files were checked out as pointers; install git-lfs for the worker's user (git lfs install)")
 	}
 }

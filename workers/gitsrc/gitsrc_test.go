@@ -128,7 +128,7 @@ func TestTheBranchAndTagOfACommitAreFound(t *testing.T) {
 	}
 	for _, branch := range []string{"main", "nowhere"} {
 		_, err := clone(t, gitsrc.Request{Repository: r.Dir, Commit: commits[2], Branch: branch})
-		wantError(t, err, gitsrc.CodeNoSuchCommit, false, "branch "+branch, "does not have commit "+commits[2])
+		wantError(t, err, gitsrc.CodeNoSuchCommit, false, "branch "+branch, "does not contain commit "+commits[2])
 	}
 	r.Git("checkout", "-q", "topic")
 	r.Commit("more", map[string]string{"a.txt": "m"})
@@ -150,7 +150,7 @@ func TestClone_NotFound(t *testing.T) {
 	_, err = clone(t, gitsrc.Request{Repository: r.Dir, Commit: "nowhere"})
 	wantError(t, err, gitsrc.CodeNoSuchCommit, false, "no tag or branch nowhere")
 	_, err = clone(t, gitsrc.Request{Repository: r.Dir, Commit: commits[0][:8]})
-	wantError(t, err, gitsrc.CodeNoSuchCommit, false, "40 digits")
+	wantError(t, err, gitsrc.CodeNoSuchCommit, false, "40-character SHA")
 	_, err = clone(t, gitsrc.Request{Repository: r.Dir, Commit: r.Git("rev-parse", "main:a.txt")})
 	wantError(t, err, gitsrc.CodeNoSuchCommit, false)
 	_, err = clone(t, gitsrc.Request{Repository: "/no/such/place", Commit: "main"})
@@ -375,7 +375,7 @@ func TestAuthors_UnknownIsNotEmpty(t *testing.T) {
 	r.Author = "Nobody <>"
 	r.Commit("anonymous", nil)
 	c := mustClone(t, gitsrc.Request{Repository: r.Dir, Commit: "main", Note: &notes})
-	if c.Authors != nil || !strings.Contains(c.Unknown, "no author address") || !strings.Contains(notes.String(), c.Unknown) {
+	if c.Authors != nil || !strings.Contains(c.Unknown, "no author email address") || !strings.Contains(notes.String(), c.Unknown) {
 		t.Errorf("authors %q, unknown %q, notes %q", c.Authors, c.Unknown, notes.String())
 	}
 }
@@ -387,7 +387,7 @@ func TestAuthors_FullHistoryWithoutBaseline(t *testing.T) {
 	r.Commit("first", map[string]string{"a.txt": "1"})
 	r.Author = "Ben <ben@acme.example>"
 	last := r.Commit("second", map[string]string{"a.txt": "2"})
-	for running, why := range map[string]string{events.NoCommit: "nothing of it is known to run", strings.Repeat("7", 40): "no longer has commit 777777777777"} {
+	for running, why := range map[string]string{events.NoCommit: "no earlier commit is known to be deployed", strings.Repeat("7", 40): "no longer has commit 777777777777"} {
 		c := mustClone(t, gitsrc.Request{Repository: r.Dir, Commit: last, Running: []string{running, last}})
 		if diff := cmp.Diff([]string{"ana@acme.example", "ben@acme.example"}, c.Authors); diff != "" || c.Commits != 2 || !strings.Contains(c.Whole, why) {
 			t.Errorf("since %s: %d commits, %q; authors (-want +got)\n%s", running, c.Commits, c.Whole, diff)

@@ -31,18 +31,18 @@ func (g *git) describe(ctx context.Context, c *Checkout, since []string) error {
 		return errors.Join(err, context.Cause(ctx))
 	}
 	if err != nil { // the checkout is usable, but callers must not conclude that there are no authors
-		c.Unknown = fmt.Sprintf("the authors of %s%s are unknown: %v", short(c.Commit), sinceText(since), err)
+		c.Unknown = fmt.Sprintf("cannot determine the authors of %s%s: %v", short(c.Commit), sinceText(since), err)
 		fmt.Fprintln(g.note, c.Unknown)
 		return nil
 	}
 	c.Authors, c.Commits, c.Whole = found.authors, found.commits, found.fullHistoryReason
 	if len(uniqueNonEmpty(since)) > 0 {
 		if c.History, err = g.listNewCommits(ctx, c.Commit, found.since); err != nil { // the list is only informational
-			fmt.Fprintf(g.note, "the new commits cannot be listed: %v\n", err)
+			fmt.Fprintf(g.note, "cannot list the new commits: %v\n", err)
 		}
 	}
 	if c.Whole != "" {
-		fmt.Fprintf(g.note, "all authors in the history count as authors: %s\n", c.Whole)
+		fmt.Fprintf(g.note, "counting everyone in the repository's history as an author: %s\n", c.Whole)
 	}
 	return nil
 }
@@ -61,7 +61,7 @@ func sinceText(since []string) string {
 	}
 	for i, c := range list {
 		if isZeroCommit(c) {
-			list[i] = "the beginning"
+			list[i] = "the first commit"
 		}
 	}
 	return " since " + strings.Join(list, ", ")
@@ -109,7 +109,7 @@ func (g *git) changesSince(ctx context.Context, commit, since string) (found cha
 		return found, err
 	}
 	if isZeroCommit(since) {
-		return g.allChanges(ctx, commit, "nothing of it is known to run where it goes")
+		return g.allChanges(ctx, commit, "no earlier commit is known to be deployed to the destination")
 	}
 	full, _, err := g.resolveName(since)
 	if err == nil {
@@ -158,7 +158,7 @@ func (g *git) checkHistoryComplete(ctx context.Context, commits string) error {
 	}
 	for new := range strings.FieldsSeq(list) {
 		if strings.Contains(string(boundaries), new) {
-			return fmt.Errorf("the repository is shallow: its history ends at %s (git fetch --unshallow gets the rest)", short(new))
+			return fmt.Errorf("the repository is shallow and its history ends at %s (run git fetch --unshallow to get the rest)", short(new))
 		}
 	}
 	return nil
@@ -176,11 +176,11 @@ func (g *git) authors(ctx context.Context, args ...string) ([]string, int, error
 	for _, entry := range entries {
 		parts := strings.SplitN(strings.TrimSpace(entry), "\x00", 3)
 		if len(parts) != 3 {
-			return nil, 0, errors.New("git log returned an unreadable entry")
+			return nil, 0, errors.New("cannot parse git log output")
 		}
 		author := normalizeEmail(parts[1])
 		if author == "" {
-			return nil, 0, fmt.Errorf("commit %s has no author address", short(parts[0]))
+			return nil, 0, fmt.Errorf("commit %s has no author email address", short(parts[0]))
 		}
 		found[author] = true
 		for co := range strings.SplitSeq(parts[2], "\x01") {

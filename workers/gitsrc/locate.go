@@ -35,7 +35,7 @@ func (g *git) locate(ctx context.Context, c *Checkout, ref, wanted string) error
 	if wanted != "" && wanted != branch {
 		has, err := g.branchContains(ctx, wanted, c)
 		if err == nil && !has {
-			err = &Error{Code: CodeNoSuchCommit, Message: fmt.Sprintf("branch %s of repository %s does not have commit %s", wanted, gitclient.Redact(g.repository), c.Commit)}
+			err = &Error{Code: CodeNoSuchCommit, Message: fmt.Sprintf("branch %s of repository %s does not contain commit %s", wanted, gitclient.Redact(g.repository), c.Commit)}
 		}
 		c.Branch = wanted
 		return err
@@ -51,7 +51,7 @@ func (g *git) branchOf(ctx context.Context, c *Checkout) string {
 	if main := g.refs.defaultBranch; main != "" {
 		has, err := g.branchContains(ctx, main, c)
 		if err != nil {
-			fmt.Fprintf(g.note, "whether branch %s has the commit is unknown: %v\n", main, err)
+			fmt.Fprintf(g.note, "cannot determine whether branch %s contains the commit: %v\n", main, err)
 		}
 		if has {
 			return main

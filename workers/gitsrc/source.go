@@ -24,16 +24,16 @@ func checkRepository(repository string) error {
 	shown := gitclient.Redact(repository)
 	switch {
 	case repository == "":
-		return badSource("repository is empty: give a path or a URL")
+		return badSource("repository is empty; set it to a path or a URL")
 	case strings.ContainsFunc(repository, func(r rune) bool { return r < ' ' || r == 0x7f }):
-		return badSource("repository %q has control characters", shown)
+		return badSource("repository %q contains control characters", shown)
 	case filepath.IsAbs(repository):
 		if _, err := os.Stat(repository); err != nil {
 			return &Error{Code: CodeCloneFailed, Message: fmt.Sprintf("no repository at %s on this worker: %v", shown, err)}
 		}
 		return nil
 	case helperForm.MatchString(repository):
-		return badSource("repository %q names a transport helper, and none is used: give a path, or a file, https or ssh URL", shown)
+		return badSource("repository %q uses a transport helper, which is not supported; use a path, or a file, https or ssh URL", shown)
 	case strings.Contains(repository, "://"):
 		if _, err := gitclient.Scheme(repository); err != nil {
 			return badSource("repository %q: %v", shown, err)
@@ -42,13 +42,13 @@ func checkRepository(repository string) error {
 	case scpForm.MatchString(repository):
 		return nil
 	}
-	return badSource("repository %q is neither an absolute path nor a URL: write /path/to/it, https://…, ssh://… or user@host:path", shown)
+	return badSource("repository %q is neither an absolute path nor a URL; use /path/to/repo, https://…, ssh://… or user@host:path", shown)
 }
 
 // checkName accepts what may be the name of a commit, tag or branch.
 func checkName(name string) error {
 	if !gitclient.IsName(name) {
-		return badSource("commit %q is not the name of a commit, tag or branch", name)
+		return badSource("commit %q is not a valid commit, tag or branch name", name)
 	}
 	return nil
 }
@@ -62,12 +62,12 @@ func (c *Checkout) Directory(name string) (string, error) {
 	}
 	root, err := os.OpenRoot(c.Dir)
 	if err != nil {
-		return "", badSource("the checkout cannot be opened: %v", err)
+		return "", badSource("cannot open the checkout: %v", err)
 	}
 	defer root.Close()
 	info, err := root.Stat(filepath.FromSlash(name)) // does not follow symlinks out of the checkout
 	if err != nil || !info.IsDir() {
-		return "", badSource("directory %q: commit %s has no such directory", name, short(c.Commit))
+		return "", badSource("directory %q not found in commit %s", name, short(c.Commit))
 	}
 	return filepath.Join(c.Dir, filepath.FromSlash(name)), nil
 }

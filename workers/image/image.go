@@ -70,7 +70,7 @@ func resolve(ctx context.Context, job *workers.Job) (outputs, facts map[string]a
 	if err != nil {
 		return nil, nil, err
 	}
-	job.Progress("asking for " + in.Image)
+	job.Progress("resolving " + in.Image)
 	found, err := registry.Find(ctx, ref)
 	if err == nil {
 		err = found.Needs(in.Image, in.Platforms)
@@ -78,7 +78,7 @@ func resolve(ctx context.Context, job *workers.Job) (outputs, facts map[string]a
 	if err != nil {
 		return nil, nil, err
 	}
-	fmt.Fprintf(job.Note, "%s has the digest %s\n", in.Image, found.Digest)
+	fmt.Fprintf(job.Note, "resolved %s to %s\n", in.Image, found.Digest)
 	outputs = map[string]any{"image": ref.Name + "@" + found.Digest, "digest": found.Digest, "tag": found.Tag,
 		"size": found.Size, "platforms": found.Platforms}
 	for output, label := range map[string]string{"commit": "revision", "repository": "source", "version": "version", "created": "created"} {
@@ -106,12 +106,12 @@ func sourceFacts(ctx context.Context, job *workers.Job, in inputs, outputs map[s
 	unknown := ""
 	switch {
 	case in.Repository == "":
-		unknown = "the task does not say which repository the image was built from: set `repository`"
+		unknown = "the image's source repository is not specified; set `repository`"
 	case commit == "":
-		unknown = "the image does not say which commit it was built from: give it the label org.opencontainers.image.revision, or set `commit`"
+		unknown = "the image's source commit is not specified; add the org.opencontainers.image.revision label, or set `commit`"
 	}
 	if unknown != "" {
-		fmt.Fprintln(job.Note, "the authors are unknown: "+unknown)
+		fmt.Fprintln(job.Note, "cannot determine the authors: "+unknown)
 		facts := map[string]any{"authorsReason": unknown}
 		if commitPattern.MatchString(commit) {
 			facts[events.FactLabelCommit] = strings.ToLower(commit)

@@ -97,8 +97,8 @@ func TestRequiredPlatforms(t *testing.T) {
 	if got.Error != nil || got.Outputs["digest"] != digest || got.Outputs["version"] != "1.0" || !cmp.Equal(got.Outputs["platforms"], []string{"linux/amd64", "linux/arm64"}) {
 		t.Errorf("%v %v", got.Outputs, got.Error)
 	}
-	wantFailure(t, map[string]any{"image": name, "platforms": []string{"linux/s390x"}}, "no_platform", false, "is for linux/amd64, linux/arm64 and not for linux/s390x")
-	wantFailure(t, map[string]any{"image": name, "platforms": []string{"arm64"}}, "bad_inputs", false, "one is linux/arm64")
+	wantFailure(t, map[string]any{"image": name, "platforms": []string{"linux/s390x"}}, "no_platform", false, "is built for linux/amd64, linux/arm64, not linux/s390x")
+	wantFailure(t, map[string]any{"image": name, "platforms": []string{"arm64"}}, "bad_inputs", false, "like linux/arm64")
 }
 
 func TestPrivateRegistryRequiresLogin(t *testing.T) {
@@ -111,12 +111,12 @@ func TestPrivateRegistryRequiresLogin(t *testing.T) {
 			t.Setenv("DOCKER_CONFIG", t.TempDir())
 			wantFailure(t, with, "registry_denied", false, "run docker login "+registrytest.Host(s))
 			registrytest.Login(t, s, "expired")
-			wantFailure(t, with, "registry_denied", false, "has expired")
+			wantFailure(t, with, "registry_denied", false, "missing, expired or insufficient")
 			registrytest.Login(t, s, registrytest.Password)
 			if got := runHandler(t, with); got.Error != nil {
 				t.Error(got.Error)
 			}
-			wantFailure(t, map[string]any{"image": registrytest.Host(s) + "/shop:2"}, "no_such_image", false, "shop:2", "whether it was pushed")
+			wantFailure(t, map[string]any{"image": registrytest.Host(s) + "/shop:2"}, "no_such_image", false, "shop:2", "that the image was pushed")
 		})
 	}
 }
@@ -124,8 +124,8 @@ func TestPrivateRegistryRequiresLogin(t *testing.T) {
 func TestUnreachableRegistryIsRetryable(t *testing.T) {
 	s := httptest.NewServer(http.NotFoundHandler())
 	s.Close()
-	wantFailure(t, map[string]any{"image": registrytest.Host(s) + "/shop:1"}, "registry_away", true, "does not answer")
+	wantFailure(t, map[string]any{"image": registrytest.Host(s) + "/shop:1"}, "registry_away", true, "cannot reach")
 	for _, image := range []string{"", "https://registry.acme.example/shop", "Shop:1", "shop@sha256:12"} {
-		wantFailure(t, map[string]any{"image": image}, "bad_image", false, "one is registry.acme.example/shop:1.4")
+		wantFailure(t, map[string]any{"image": image}, "bad_image", false, "like registry.acme.example/shop:1.4")
 	}
 }

@@ -50,7 +50,7 @@ type deniedError struct{ text string }
 func (e *deniedError) Error() string { return e.text }
 
 // allowHint tells the user how to allow a blocked address.
-const allowHint = "name the host in PENSTOCK_NOTIFY_ALLOW_HOSTS (HOST or HOST:PORT, separated by commas), or set PENSTOCK_NOTIFY_ALLOW_PRIVATE=1, in the worker if it is meant"
+const allowHint = "to allow it, add the host to PENSTOCK_NOTIFY_ALLOW_HOSTS (comma-separated HOST or HOST:PORT) or set PENSTOCK_NOTIFY_ALLOW_PRIVATE=1 on the worker"
 
 // dial connects to address ("host:port") if both the host and the port are allowed.
 func (g *guard) dial(ctx context.Context, network, address string, ports ...string) (net.Conn, error) {
@@ -88,7 +88,7 @@ func (g *guard) check(ctx context.Context, host string) error {
 func checkAddress(address string, inside bool) error {
 	ap, err := netip.ParseAddrPort(address)
 	if err != nil {
-		return &deniedError{fmt.Sprintf("%s is not an address", address)}
+		return &deniedError{fmt.Sprintf("%s is not a valid address", address)}
 	}
 	return checkIP(ap.Addr(), inside)
 }
@@ -97,11 +97,11 @@ func checkIP(ip netip.Addr, inside bool) error {
 	ip = address.Embedded(ip)
 	switch {
 	case address.Metadata(ip):
-		return &deniedError{fmt.Sprintf("the address %s is link-local or one of a cloud's metadata, which is never called", ip)}
+		return &deniedError{fmt.Sprintf("address %s is blocked: it is a link-local or cloud metadata address", ip)}
 	case ip.IsMulticast(), ip.IsUnspecified() && !inside:
-		return &deniedError{fmt.Sprintf("the address %s is not one of a service", ip)}
+		return &deniedError{fmt.Sprintf("address %s is not a valid destination", ip)}
 	case !inside && !address.Public(ip):
-		return &deniedError{fmt.Sprintf("the address %s is not public; %s", ip, allowHint)}
+		return &deniedError{fmt.Sprintf("address %s is not public; %s", ip, allowHint)}
 	}
 	return nil
 }

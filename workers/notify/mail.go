@@ -29,7 +29,7 @@ import (
 func (t target) sendMail(ctx context.Context, g *guard, m message) *failure {
 	c, err := t.mailConfig()
 	if err != nil {
-		return &failure{code: codeURL, text: "its url is not valid for the service smtp: " + t.redact.clean(err.Error())}
+		return &failure{code: codeURL, text: "invalid URL for service smtp: " + t.redact.clean(err.Error())}
 	}
 	if m.title == "" {
 		m.title = c.Subject
@@ -60,12 +60,12 @@ func (t target) sendMail(ctx context.Context, g *guard, m message) *failure {
 var errMailPermanent = errors.New("cannot send")
 
 // errUnanswered means that the whole message was sent but the server did not respond.
-var errUnanswered = errors.New("no answer to the mail")
+var errUnanswered = errors.New("no response to the message")
 
 func (t target) mailConfig() (*shoutsmtp.Config, error) {
 	u, err := url.Parse(t.url)
 	if err != nil {
-		return nil, errors.New("cannot be read")
+		return nil, errors.New("cannot parse the URL")
 	}
 	var s shoutsmtp.Service
 	if err := s.Initialize(u, nil); err != nil {
@@ -74,7 +74,7 @@ func (t target) mailConfig() (*shoutsmtp.Config, error) {
 	s.Config.FixEmailTags()
 	for _, a := range append([]string{s.Config.FromAddress}, s.Config.ToAddresses...) {
 		if _, err := mail.ParseAddress(a); err != nil {
-			return nil, fmt.Errorf("%s is not a mailbox address", a)
+			return nil, fmt.Errorf("%s is not a valid email address", a)
 		}
 	}
 	return s.Config, nil
@@ -147,7 +147,7 @@ func startTLS(client *smtp.Client, c *shoutsmtp.Config, secured *tls.Config) err
 		return client.StartTLS(secured)
 	}
 	if c.RequireStartTLS || c.Encryption == shoutsmtp.EncExplicitTLS {
-		return fmt.Errorf("%w: the server offers no encryption (STARTTLS), which the url requires", errMailPermanent)
+		return fmt.Errorf("%w: the server does not offer STARTTLS encryption, which the URL requires", errMailPermanent)
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ func readMessage(with map[string]any) (m message, err error) {
 			continue
 		}
 		if *dst, ok = v.(string); !ok {
-			return m, fmt.Errorf("input %q is a %T, want a string", name, v)
+			return m, fmt.Errorf("input %q must be a string, got %T", name, v)
 		}
 	}
 	switch n := with["attempts"].(type) {
@@ -37,7 +37,7 @@ func readMessage(with map[string]any) (m message, err error) {
 	case int64:
 		m.attempts = int(n)
 	default:
-		return m, fmt.Errorf("input \"attempts\" is a %T, want a whole number", n)
+		return m, fmt.Errorf("input \"attempts\" must be a whole number, got %T", n)
 	}
 	list, _ := with["markup"].([]any)
 	for _, piece := range list {
@@ -48,10 +48,10 @@ func readMessage(with map[string]any) (m message, err error) {
 	m.text = printable(m.text)
 	m.url = strings.TrimSpace(m.url)
 	if m.channel == "" {
-		return m, errors.New("input \"channel\" is missing: it names the channel to send through")
+		return m, errors.New("input \"channel\" is missing; set it to the channel to notify")
 	}
 	if strings.TrimSpace(m.text) == "" && m.title == "" {
-		return m, errors.New("input \"text\" is empty: there is nothing to send")
+		return m, errors.New("input \"text\" is empty, so there is nothing to send")
 	}
 	return m, nil
 }

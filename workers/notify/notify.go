@@ -96,10 +96,10 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	m.id = job.ID
 	secret, err := resolveURL(ctx, m.url)
 	if failed, ok := errors.AsType[*events.TaskError](err); ok {
-		return workers.Fail(codeURL, fmt.Sprintf("channel %q has its url in %s", m.channel, failed.Message), failed.Retryable)
+		return workers.Fail(codeURL, fmt.Sprintf("cannot read the URL of channel %q from %s", m.channel, failed.Message), failed.Retryable)
 	}
 	if secret == "" {
-		note(job, "channel %q has no url, so only subscribers of the bus get the notification", m.channel)
+		note(job, "channel %q has no URL, so only bus subscribers receive the notification", m.channel)
 		return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"sent": false}}
 	}
 	t, err := parseTarget(secret)
@@ -142,7 +142,7 @@ func (h *handler) send(ctx context.Context, job *workers.Job, t target, m messag
 			r.Error.RetryAfter = f.retryAfter.Milliseconds()
 			return r
 		}
-		note(job, "%s; attempt %d of %d follows in %v", text, attempt+1, attempts, pause.Round(time.Millisecond))
+		note(job, "%s; retrying (attempt %d of %d) in %v", text, attempt+1, attempts, pause.Round(time.Millisecond))
 		if !repeat.Pause(ctx, pause) {
 			return workers.Interrupted(ctx)
 		}
@@ -151,7 +151,7 @@ func (h *handler) send(ctx context.Context, job *workers.Job, t target, m messag
 
 // sendOnce makes one attempt, with a timeout.
 func (h *handler) sendOnce(ctx context.Context, t target, m message) *failure {
-	ctx, cancel := context.WithTimeoutCause(ctx, h.opts.Timeout, errors.New("no answer within "+h.opts.Timeout.String()))
+	ctx, cancel := context.WithTimeoutCause(ctx, h.opts.Timeout, errors.New("no response within "+h.opts.Timeout.String()))
 	defer cancel()
 	if t.service == "smtp" {
 		return t.sendMail(ctx, h.guard, m)

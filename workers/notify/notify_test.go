@@ -115,7 +115,7 @@ func TestNotify_SucceedsWithoutURL(t *testing.T) {
 	if diff := cmp.Diff(r, events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"sent": false}}); diff != "" {
 		t.Fatalf("result (-got +want):\n%s", diff)
 	}
-	if !strings.Contains(workertest.Text(job.Note), "has no url") {
+	if !strings.Contains(workertest.Text(job.Note), "has no URL") {
 		t.Errorf("the log does not say why: %q", workertest.Text(job.Note))
 	}
 }

@@ -17,7 +17,7 @@ func Services() []string {
 // markup lists the pieces of text that may contain markup, as in the task input.
 func Preview(service, title, text string, markup []string) (string, error) {
 	if !slices.Contains(Services(), service) {
-		return "", fmt.Errorf("the form of %q cannot be shown", service)
+		return "", fmt.Errorf("no preview is available for %q", service)
 	}
 	m, err := readMessage(map[string]any{"channel": "preview", "title": title, "text": text})
 	if err != nil {

@@ -59,7 +59,7 @@ func (t target) sendShoutrrr(ctx context.Context, g *guard, m message) *failure 
 func (t target) checkHost(ctx context.Context, g *guard) *failure {
 	u, err := url.Parse(t.url)
 	if err != nil {
-		return &failure{code: codeURL, text: "its url cannot be read"}
+		return &failure{code: codeURL, text: "cannot parse the URL"}
 	}
 	host := u.Hostname()
 	if host == "" {
@@ -70,7 +70,7 @@ func (t target) checkHost(ctx context.Context, g *guard) *failure {
 		return &failure{code: codeDenied, text: t.service + ": " + text}
 	}
 	if err != nil {
-		return &failure{code: codeUnreachable, text: fmt.Sprintf("%s: cannot find the host %s", t.service, host), retryable: true}
+		return &failure{code: codeUnreachable, text: fmt.Sprintf("%s: cannot resolve host %s", t.service, host), retryable: true}
 	}
 	return nil
 }
@@ -140,15 +140,15 @@ func (t target) classifyError(trip *attemptTransport, err error) *failure {
 	case seen.err != nil:
 		return &failure{code: codeUnreachable, text: fmt.Sprintf("cannot reach %s: %s", seen.host, t.networkErrorReason(seen.err)), retryable: true}
 	case seen.status >= 400:
-		f := &failure{code: codeRefused, text: fmt.Sprintf("%s answered %s", seen.host, seen.statusText())}
+		f := &failure{code: codeRefused, text: fmt.Sprintf("%s returned %s", seen.host, seen.statusText())}
 		if isTransientStatus(seen.status) {
 			f.code, f.retryable, f.retryAfter = codeUnreachable, true, seen.retryAfter
 		}
 		return f
 	case seen.status > 0:
-		return &failure{code: codeRefused, text: fmt.Sprintf("%s answered %s, but: %s", seen.host, seen.statusText(), t.redact.clean(err.Error()))}
+		return &failure{code: codeRefused, text: fmt.Sprintf("%s returned %s but reported an error: %s", seen.host, seen.statusText(), t.redact.clean(err.Error()))}
 	case !trip.ready.Load() && !usesOwnDialer[t.service]:
-		return &failure{code: codeURL, text: fmt.Sprintf("its url is not valid for the service %s: %s", t.service, t.redact.clean(err.Error()))}
+		return &failure{code: codeURL, text: fmt.Sprintf("invalid URL for service %s: %s", t.service, t.redact.clean(err.Error()))}
 	case usesOwnDialer[t.service]:
 		return &failure{code: codeUnreachable, text: t.service + ": " + t.redact.clean(err.Error()), retryable: true}
 	}
@@ -157,7 +157,7 @@ func (t target) classifyError(trip *attemptTransport, err error) *failure {
 
 // unconfirmedFailure returns the failure for a message that may have been delivered.
 func (t target) unconfirmedFailure(seen requestOutcome) *failure {
-	text := "it answered " + seen.statusText()
+	text := "it returned " + seen.statusText()
 	if seen.err != nil {
 		text = t.networkErrorReason(seen.err)
 	}

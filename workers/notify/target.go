@@ -22,7 +22,7 @@ type target struct {
 func parseTarget(secret string) (target, error) {
 	u, err := url.Parse(secret)
 	if err != nil || u.Scheme == "" {
-		return target{}, errors.New("its url cannot be read; it looks like slack://… or https://…, or is env:NAME or file:PATH")
+		return target{}, errors.New("cannot parse the URL; use a URL like slack://… or https://…, or a reference like env:NAME or file:PATH")
 	}
 	scheme, inner, _ := strings.Cut(strings.ToLower(u.Scheme), "+")
 	t := target{service: scheme, url: secret, redact: newRedactor(secret)}
@@ -34,7 +34,7 @@ func parseTarget(secret string) (target, error) {
 		t.service, t.url = "webhook", webhookURL(u, scheme)
 	case "webhook":
 		if inner != "http" && inner != "https" {
-			return target{}, errors.New("its url begins with \"webhook\"; a webhook is https://… or webhook+https://…")
+			return target{}, errors.New("invalid \"webhook\" URL; use https://… or webhook+https://…")
 		}
 		t.url = webhookURL(u, inner)
 	}
@@ -42,7 +42,7 @@ func parseTarget(secret string) (target, error) {
 	known := (&router.ServiceRouter{}).ListServices()
 	if t.service != "webhook" && !slices.Contains(known, scheme) {
 		slices.Sort(known)
-		return target{}, fmt.Errorf("its url begins with %q, which is not a known service; use webhook, %s", printable(scheme), strings.Join(known, ", "))
+		return target{}, fmt.Errorf("unknown service %q in the URL; use webhook, %s", printable(scheme), strings.Join(known, ", "))
 	}
 	return t, nil
 }

@@ -38,7 +38,7 @@ func sendTeams(ctx context.Context, client *http.Client, c *teams.Config, m mess
 		return err
 	}
 	if res.StatusCode >= 300 {
-		return fmt.Errorf("the workflow answered %s", res.Status)
+		return fmt.Errorf("the Teams workflow returned %s", res.Status)
 	}
 	return nil
 }

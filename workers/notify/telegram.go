@@ -39,7 +39,7 @@ func sendTelegram(ctx context.Context, client *http.Client, c *telegram.Config, 
 		err = json.NewDecoder(res.Body).Decode(&answer)
 		res.Body.Close()
 		if err != nil {
-			return fmt.Errorf("the answer cannot be read: %w", err)
+			return fmt.Errorf("cannot read the response: %w", err)
 		}
 		if !answer.OK {
 			return errors.New(answer.Description)

@@ -102,7 +102,7 @@ func (t *attemptTransport) record(s requestOutcome) {
 }
 
 // errAttemptAborted is returned for requests that a library makes after a failure.
-var errAttemptAborted = errors.New("the attempt is over")
+var errAttemptAborted = errors.New("the attempt has ended")
 
 func (t *attemptTransport) aborted() bool {
 	select {
@@ -135,7 +135,7 @@ func (t *attemptTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 		s.err = err
 		s.denied, _ = deniedReason(err)
 	case res.StatusCode >= 300 && res.StatusCode < 400:
-		s.denied = fmt.Sprintf("%s answered with a redirect, which is not followed: put the address that it leads to into the url", s.host)
+		s.denied = fmt.Sprintf("%s returned a redirect, which is not followed; set the channel's URL to the redirect's destination", s.host)
 		err = errors.New(s.denied)
 	default:
 		s.status = res.StatusCode

@@ -75,9 +75,9 @@ type StartError struct {
 
 func (e *StartError) Error() string {
 	if errors.Is(e.Err, exec.ErrNotFound) {
-		return fmt.Sprintf("%s is not installed on this worker, or not in its PATH", e.Program)
+		return fmt.Sprintf("%s is not installed on this worker or is not in its PATH", e.Program)
 	}
-	return fmt.Sprintf("%s could not be started: %v", e.Program, e.Err)
+	return fmt.Sprintf("cannot start %s: %v", e.Program, e.Err)
 }
 
 func (e *StartError) Unwrap() error { return e.Err }
@@ -87,7 +87,7 @@ func (e *StartError) Unwrap() error { return e.Err }
 // context.Cause(ctx) if ctx ended before the command did.
 func Run(ctx context.Context, c Command) error {
 	if len(c.Args) == 0 || c.Args[0] == "" {
-		return &StartError{Program: "the command", Err: errors.New("it is empty")}
+		return &StartError{Program: "the command", Err: errors.New("no program was specified")}
 	}
 	if ctx.Err() != nil {
 		return stoppedError(ctx, c)
@@ -269,7 +269,7 @@ func newOutput(stdout, stderr io.Writer) (*output, error) {
 		}
 		if p.r, p.w, err = os.Pipe(); err != nil {
 			o.close()
-			return nil, fmt.Errorf("cannot create a pipe for its output: %w", err)
+			return nil, fmt.Errorf("cannot create an output pipe: %w", err)
 		}
 	}
 	return o, nil

@@ -18,10 +18,10 @@ import (
 // environment variables, so that a branch or tag name is never executed.
 func (h *handler) command(ctx context.Context, q *sampleRequest) (measurement, error) {
 	if !h.opts.Commands {
-		return measurement{}, kind.Fail(codeUnavailable, "this worker runs no commands for metrics, because it does not serve the kind command")
+		return measurement{}, kind.Fail(codeUnavailable, "this worker cannot run metric commands because it does not serve the command task kind")
 	}
 	if placeholderPattern.MatchString(q.text) {
-		return measurement{}, kind.Fail(codeInput, "a command reads variables such as $PENSTOCK_ARTIFACT, and no ${{ }}")
+		return measurement{}, kind.Fail(codeInput, "a command cannot contain ${{ }}; use environment variables such as $PENSTOCK_ARTIFACT")
 	}
 	env, err := proc.EnvIn(q.job.Dir, append(exec.Variables(&q.job.Task),
 		"PENSTOCK_ARTIFACT="+q.Artifact, "PENSTOCK_COMMIT="+stringOrEmpty(q.Version["commit"]),
@@ -62,7 +62,7 @@ func parseCommandOutput(line string) (a measurement, err error) {
 		doc = both["value"]
 	}
 	if a.value, err = toNumber(doc, ""); err != nil {
-		return a, kind.Fail(codeBadAnswer, `the last line that the command printed is %q, neither a number nor {"value": 0.02, "baseline": 0.01}`, line)
+		return a, kind.Fail(codeBadAnswer, `the command's last line of output is %q; expected a number or {"value": 0.02, "baseline": 0.01}`, line)
 	}
 	return a, nil
 }

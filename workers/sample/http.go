@@ -26,7 +26,7 @@ func newClient() *http.Client { return address.NewClient(checkAddress) }
 
 func checkAddress(ip netip.Addr) error {
 	if address.Metadata(ip) {
-		return kind.Fail(codeInput, "the address %s is link-local or one of a cloud's metadata, which is never called", ip)
+		return kind.Fail(codeInput, "address %s is blocked: it is a link-local or cloud metadata address", ip)
 	}
 	return nil
 }
@@ -52,7 +52,7 @@ func (h *handler) get(ctx context.Context, u *url.URL, token string) (status int
 		return 0, nil, unreachableError(u, err)
 	}
 	if len(body) > maxResponseSize {
-		return 0, nil, kind.Fail(codeBadAnswer, "the answer of %s has more than %d MiB", u.Host, maxResponseSize>>20)
+		return 0, nil, kind.Fail(codeBadAnswer, "the response from %s exceeds %d MiB", u.Host, maxResponseSize>>20)
 	}
 	return res.StatusCode, body, nil
 }
@@ -64,9 +64,9 @@ func unreachableError(u *url.URL, err error) error {
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		err = e.Err
 	}
-	text := fmt.Sprintf("%s cannot be reached: %v", u.Host, err)
+	text := fmt.Sprintf("cannot reach %s: %v", u.Host, err)
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		text += "; name a file with its CA in SSL_CERT_FILE of the worker"
+		text += "; set SSL_CERT_FILE on the worker to a file with the server's CA certificate"
 	}
 	return &events.TaskError{Code: codeNoAnswer, Message: text, Retryable: true}
 }
@@ -76,7 +76,7 @@ func statusError(u *url.URL, status int, hint string) error {
 	if status < 300 {
 		return nil
 	}
-	text := fmt.Sprintf("%s answered %d %s", u.Host, status, http.StatusText(status))
+	text := fmt.Sprintf("%s returned %d %s", u.Host, status, http.StatusText(status))
 	if status == http.StatusUnauthorized || status == http.StatusForbidden {
 		text += "; " + hint
 	}
@@ -88,24 +88,24 @@ func (h *handler) http(ctx context.Context, q *sampleRequest) (measurement, erro
 	return q.perVersion(ctx, escapeURL, func(ctx context.Context, text string) (float64, error) {
 		u, err := url.Parse(text)
 		if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-			return 0, kind.Fail(codeInput, "the query of http is no address like https://shop.acme.example/stats#/errors/rate")
+			return 0, kind.Fail(codeInput, "the http query must be a URL like https://shop.acme.example/stats#/errors/rate")
 		}
 		pointer := u.Fragment
 		u.Fragment, u.RawFragment = "", ""
 		status, body, err := h.get(ctx, u, "")
 		if err == nil {
-			err = statusError(u, status, "for an address that needs a login, use the provider command")
+			err = statusError(u, status, "for a URL that requires authentication, use the command provider")
 		}
 		if err != nil {
 			return 0, err
 		}
 		var doc any
 		if json.Unmarshal(body, &doc) != nil {
-			return 0, kind.Fail(codeBadAnswer, "the answer of %s is not JSON", u.Host)
+			return 0, kind.Fail(codeBadAnswer, "the response from %s is not JSON", u.Host)
 		}
 		v, err := numberAt(doc, pointer)
 		if err != nil {
-			return 0, kind.Fail(codeBadAnswer, "the answer of %s: %v", u.Host, err)
+			return 0, kind.Fail(codeBadAnswer, "unexpected response from %s: %v", u.Host, err)
 		}
 		return v, nil
 	})
@@ -117,7 +117,7 @@ func escapeURL(value string) string { return strings.ReplaceAll(url.QueryEscape(
 // numberAt finds a number in a JSON document by a JSON pointer (RFC 6901).
 func numberAt(doc any, pointer string) (float64, error) {
 	if pointer != "" && pointer[0] != '/' {
-		return 0, fmt.Errorf("%q is no JSON pointer: write #/%s", pointer, pointer)
+		return 0, fmt.Errorf("%q is not a JSON pointer; use #/%s", pointer, pointer)
 	}
 	at := doc
 	for key := range strings.SplitSeq(strings.TrimPrefix(pointer, "/"), "/") {
@@ -135,7 +135,7 @@ func numberAt(doc any, pointer string) (float64, error) {
 			}
 		}
 		if !found {
-			return 0, fmt.Errorf("there is no %q at %s", key, pointer)
+			return 0, fmt.Errorf("key %q not found at %s", key, pointer)
 		}
 	}
 	return toNumber(at, pointer)
@@ -150,11 +150,11 @@ func toNumber(v any, pointer string) (float64, error) {
 			return n, nil
 		}
 	case nil:
-		return 0, fmt.Errorf("there is null%s, no number", atPointer(pointer))
+		return 0, fmt.Errorf("expected a number%s, got null", atPointer(pointer))
 	case map[string]any, []any:
-		return 0, fmt.Errorf("there is no number%s but a structure; name the place of the number behind #, as in #/errors/rate", atPointer(pointer))
+		return 0, fmt.Errorf("expected a number%s, got an object or array; add the number's path after #, such as #/errors/rate", atPointer(pointer))
 	}
-	return 0, fmt.Errorf("there is no number%s", atPointer(pointer))
+	return 0, fmt.Errorf("expected a number%s", atPointer(pointer))
 }
 
 func atPointer(pointer string) string {

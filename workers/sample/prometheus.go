@@ -42,15 +42,15 @@ func (q *sampleRequest) prometheusURL() (*url.URL, error) {
 	}
 	text, ok := named.(string)
 	if named != nil && !ok {
-		return nil, kind.Fail(codeInput, "prometheus in the config of the environment is no text; write the address of the server, as in https://prometheus.acme.example")
+		return nil, kind.Fail(codeInput, "prometheus in the environment's config must be a string with the server's URL, such as https://prometheus.acme.example")
 	}
 	text = cmp.Or(text, os.Getenv("PROMETHEUS_URL"))
 	if text == "" {
-		return nil, kind.Fail(codeInput, "no Prometheus server is named: write prometheus: https://prometheus.acme.example into the config of the environment, or set PROMETHEUS_URL for the worker")
+		return nil, kind.Fail(codeInput, "no Prometheus server is configured; add prometheus: https://prometheus.acme.example to the environment's config, or set PROMETHEUS_URL for the worker")
 	}
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return nil, kind.Fail(codeInput, "the address of the Prometheus server does not begin with http:// or https://, or is not valid")
+		return nil, kind.Fail(codeInput, "the Prometheus server's address must be a valid http:// or https:// URL")
 	}
 	return u, nil
 }
@@ -65,7 +65,7 @@ func tokenFor(server *url.URL) (string, error) {
 	if file := os.Getenv("PROMETHEUS_TOKEN_FILE"); file != "" {
 		text, err := os.ReadFile(file)
 		if err != nil {
-			return "", kind.Fail(codeUnavailable, "PROMETHEUS_TOKEN_FILE of the worker cannot be read: %v", err)
+			return "", kind.Fail(codeUnavailable, "cannot read the worker's PROMETHEUS_TOKEN_FILE: %v", err)
 		}
 		return strings.TrimSpace(string(text)), nil
 	}
@@ -94,18 +94,18 @@ func (q *sampleRequest) readPrometheus(u *url.URL, status int, body []byte) (flo
 	problem := json.Unmarshal(body, &a)
 	switch {
 	case problem == nil && (status == http.StatusBadRequest || status == http.StatusUnprocessableEntity) && a.Error != "":
-		return 0, kind.Fail(codeInput, "Prometheus refuses the query: %s", a.Error)
+		return 0, kind.Fail(codeInput, "Prometheus rejected the query: %s", a.Error)
 	case status == http.StatusNotFound:
-		return 0, kind.Fail(codeNoAnswer, "%s has no Prometheus API at %s; the address may lack a path, such as /prometheus", u.Host, u.Path)
+		return 0, kind.Fail(codeNoAnswer, "%s has no Prometheus API at %s; the URL may be missing a path, such as /prometheus", u.Host, u.Path)
 	}
 	if err := statusError(u, status, "set PROMETHEUS_URL and PROMETHEUS_TOKEN for the worker; the token is sent to that server only"); err != nil {
 		return 0, err
 	}
 	if problem != nil || a.Status != "success" {
-		return 0, kind.Fail(codeBadAnswer, "%s does not answer like Prometheus; perhaps it is another server, or a page to log in", u.Host)
+		return 0, kind.Fail(codeBadAnswer, "the response from %s is not from Prometheus; it may be another server or a login page", u.Host)
 	}
 	for _, w := range a.Warnings {
-		q.note("Prometheus warns: %s", w)
+		q.note("Prometheus warning: %s", w)
 	}
 	return parseInstantResult(a.Data.Type, a.Data.Result)
 }
@@ -117,7 +117,7 @@ func parseInstantResult(form string, result json.RawMessage) (float64, error) {
 	switch form {
 	case "scalar":
 		if err := json.Unmarshal(result, &one); err != nil {
-			return 0, kind.Fail(codeBadAnswer, "the answer of Prometheus cannot be read: %v", err)
+			return 0, kind.Fail(codeBadAnswer, "cannot read the Prometheus response: %v", err)
 		}
 	case "vector":
 		var series []struct {
@@ -125,24 +125,24 @@ func parseInstantResult(form string, result json.RawMessage) (float64, error) {
 			Value  *point            `json:"value"`
 		}
 		if err := json.Unmarshal(result, &series); err != nil {
-			return 0, kind.Fail(codeBadAnswer, "the answer of Prometheus cannot be read: %v", err)
+			return 0, kind.Fail(codeBadAnswer, "cannot read the Prometheus response: %v", err)
 		}
 		switch {
 		case len(series) == 0:
-			return 0, kind.Fail(codeNoData, "Prometheus has no data for the query: no series matches it. Check names and labels, and that the version is scraped. If the series appears with the first error only, write (… or vector(0))")
+			return 0, kind.Fail(codeNoData, "no Prometheus series matches the query; check the names and labels, and that the version is being scraped; if the series appears only after the first error, use (… or vector(0))")
 		case len(series) > 1:
-			return 0, kind.Fail(codeBadAnswer, "the query has %d answers, such as %s and %s; make one of them, as with sum(…)", len(series), formatLabels(series[0].Metric), formatLabels(series[1].Metric))
+			return 0, kind.Fail(codeBadAnswer, "the query returned %d series, such as %s and %s; aggregate them into one, for example with sum(…)", len(series), formatLabels(series[0].Metric), formatLabels(series[1].Metric))
 		case series[0].Value == nil:
-			return 0, kind.Fail(codeBadAnswer, "the answer is a histogram, not a number; use histogram_quantile(…)")
+			return 0, kind.Fail(codeBadAnswer, "the query returned a histogram, not a number; use histogram_quantile(…)")
 		}
 		one = *series[0].Value
 	default:
-		return 0, kind.Fail(codeBadAnswer, "the answer is a %s, not a number; a range such as [5m] needs a function like rate(…)", form)
+		return 0, kind.Fail(codeBadAnswer, "the query returned a %s, not a number; a range such as [5m] needs a function like rate(…)", form)
 	}
 	text, _ := one[1].(string)
 	v, err := strconv.ParseFloat(text, 64)
 	if err != nil {
-		return 0, kind.Fail(codeBadAnswer, "Prometheus answered %q, which is no number", text)
+		return 0, kind.Fail(codeBadAnswer, "Prometheus returned %q, which is not a number", text)
 	}
 	return v, nil
 }

@@ -65,7 +65,7 @@ func (q *sampleRequest) expand(version map[string]any, escape func(string) strin
 		name := placeholderPattern.FindStringSubmatch(placeholder)[1]
 		value, ok := known[name]
 		if !ok && problem == nil {
-			problem = kind.Fail(codeInput, "the query reads %s, which is not known here; known are %s", name, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
+			problem = kind.Fail(codeInput, "unknown variable %s in the query; available variables: %s", name, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
 		}
 		return escape(value)
 	})

@@ -25,7 +25,7 @@ var routerMetrics = map[string]func(t deploy.Traffic, window time.Duration) floa
 func (h *handler) router(ctx context.Context, q *sampleRequest) (a measurement, err error) {
 	figure := routerMetrics[q.text]
 	if figure == nil {
-		return a, kind.Fail(codeInput, "the router has no %q; it has %s", q.text, strings.Join(slices.Sorted(maps.Keys(routerMetrics)), ", "))
+		return a, kind.Fail(codeInput, "unknown router metric %q; available metrics: %s", q.text, strings.Join(slices.Sorted(maps.Keys(routerMetrics)), ", "))
 	}
 	seen, err := deploy.Watch(ctx, h.opts.Targets, q.job.Environment, q.Artifact, q.window)
 	if err != nil {
@@ -33,7 +33,7 @@ func (h *handler) router(ctx context.Context, q *sampleRequest) (a measurement, 
 	}
 	window := time.Duration(seen.Window)
 	if seen.New.Requests == 0 && q.text != "requests" {
-		return a, kind.Fail(codeNoData, "the new version got no request in the last %v", window.Round(time.Second))
+		return a, kind.Fail(codeNoData, "the new version received no requests in the last %v", window.Round(time.Second))
 	}
 	a.value = figure(seen.New, window)
 	if seen.Old.Requests > 0 {
@@ -47,7 +47,7 @@ func (h *handler) router(ctx context.Context, q *sampleRequest) (a measurement, 
 // output.
 func (h *handler) log(ctx context.Context, q *sampleRequest) (a measurement, err error) {
 	if _, err := regexp.Compile(q.text); err != nil {
-		return a, kind.Fail(codeInput, "the query of log is no regular expression (RE2): %v", err)
+		return a, kind.Fail(codeInput, "the log query is not a valid RE2 regular expression: %v", err)
 	}
 	found, err := deploy.Match(ctx, h.opts.Targets, q.job.Environment, q.Artifact, q.text, q.window)
 	if err != nil {

@@ -95,7 +95,7 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	name := slices.Collect(maps.Keys(q.Query))[0]
 	measure := providers[name]
 	if measure == nil {
-		return workers.Fail(codeInput, fmt.Sprintf("this worker has no provider %q; it has %s. A worker of your own for others needs a pool of its own", name, strings.Join(slices.Sorted(maps.Keys(providers)), ", ")), false)
+		return workers.Fail(codeInput, fmt.Sprintf("this worker has no provider %q (available: %s); to use a custom provider, run your own worker in a separate pool", name, strings.Join(slices.Sorted(maps.Keys(providers)), ", ")), false)
 	}
 	a, err := measure(ctx, q)
 	if err == nil {
@@ -123,13 +123,13 @@ func parseInputs(job *workers.Job) (*sampleRequest, error) {
 		return nil, fmt.Errorf("inputs: %w", err)
 	}
 	if len(q.Query) != 1 {
-		return nil, errors.New("input query needs one provider and its question, as in {router: errors}")
+		return nil, errors.New("input query must have exactly one provider and its query, such as {router: errors}")
 	}
 	for _, q.text = range q.Query {
 	}
 	if q.Window != "" {
 		if q.window, err = time.ParseDuration(q.Window); err != nil || q.window <= 0 {
-			return nil, fmt.Errorf("input window: %q is no length of time like 30s", q.Window)
+			return nil, fmt.Errorf("input window: %q is not a positive duration like 30s", q.Window)
 		}
 	}
 	if q.Version == nil {
@@ -149,9 +149,9 @@ func (q *sampleRequest) note(format string, args ...any) {
 func checkFinite(v float64) error {
 	switch {
 	case math.IsNaN(v):
-		return kind.Fail(codeNoData, "the answer is NaN, as after a division of 0 by 0: there was probably nothing to count, such as no requests")
+		return kind.Fail(codeNoData, "the result is NaN, as from dividing 0 by 0; there was probably nothing to count, such as no requests")
 	case math.IsInf(v, 0):
-		return kind.Fail(codeNoData, "the answer is infinite, as after a division by 0: there was probably nothing to compare with")
+		return kind.Fail(codeNoData, "the result is infinite, as from dividing by 0; there was probably nothing to compare with")
 	}
 	return nil
 }

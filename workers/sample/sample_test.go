@@ -97,11 +97,11 @@ func TestHTTPProvider(t *testing.T) {
 		{"/stats#/list/1/x", 2, nil, ""},
 		{"/stats?commit=${{ artifact.commit }}#/rate", 3, 4.0, ""},
 		{"/stats?tag=${{artifact.tag}}", 1, nil, ""}, // the old version has none
-		{"/stats", 0, nil, "name the place of the number behind #"},
-		{"/stats#/errors/gone", 0, nil, `there is no "gone"`},
-		{"/stats#errors", 0, nil, "write #/errors"},
+		{"/stats", 0, nil, "add the number's path after #"},
+		{"/stats#/errors/gone", 0, nil, `key "gone" not found`},
+		{"/stats#errors", 0, nil, "use #/errors"},
 		{"/stats#/none", 0, nil, "null"},
-		{"/stats?${{ inputs.x }}", 0, nil, "reads inputs.x, which is not known"},
+		{"/stats?${{ inputs.x }}", 0, nil, "unknown variable inputs.x"},
 		{"/page", 0, nil, "not JSON"},
 		{"/gone", 0, nil, "404"},
 	} {
@@ -109,7 +109,7 @@ func TestHTTPProvider(t *testing.T) {
 			checkResult(t, takeSample(t, Options{}, "http", url+c.query, nil), c.value, c.baseline, c.problem)
 		})
 	}
-	checkResult(t, takeSample(t, Options{}, "http", "shop/stats", nil), 0, nil, "no address like https://")
+	checkResult(t, takeSample(t, Options{}, "http", "shop/stats", nil), 0, nil, "must be a URL like https://")
 }
 
 func TestMetadataOfCloudsIsNeverRead(t *testing.T) {
@@ -152,12 +152,12 @@ func TestPrometheus_Responses(t *testing.T) {
 	}{
 		{"one", 0.5, nil, ""},
 		{"scalar", 2, nil, ""},
-		{"empty", 0, nil, "no data"},
+		{"empty", 0, nil, "no Prometheus series matches"},
 		{"two", 0, nil, `{"code":"500"}`},
 		{"nan", 0, nil, "nothing to count"},
 		{"inf", 0, nil, "infinite"},
 		{"matrix", 0, nil, "rate(…)"},
-		{"login", 0, nil, "does not answer like Prometheus"},
+		{"login", 0, nil, "is not from Prometheus"},
 		{`up{commit="${{ artifact.commit }}"}`, 3, 4.0, ""},
 		{`up{tag="${{ artifact.tag }}"}`, 5, nil, ""},
 		{`up{at="${{ env.name }}/${{ env.config.region }}"}`, 6, nil, ""},
@@ -167,13 +167,13 @@ func TestPrometheus_Responses(t *testing.T) {
 			checkResult(t, takeSample(t, Options{}, "prometheus", c.query, config), c.value, c.baseline, c.problem)
 		})
 	}
-	checkResult(t, takeSample(t, Options{}, "prometheus", "one", map[string]any{"prometheus": url}), 0, nil, "may lack a path")
+	checkResult(t, takeSample(t, Options{}, "prometheus", "one", map[string]any{"prometheus": url}), 0, nil, "may be missing a path")
 }
 
 func TestPrometheus_ServerAndTokenSelection(t *testing.T) {
 	t.Setenv("PROMETHEUS_URL", "")
 	checkResult(t, takeSample(t, Options{}, "prometheus", "up", nil), 0, nil, "PROMETHEUS_URL")
-	checkResult(t, takeSample(t, Options{}, "prometheus", "up", map[string]any{"prometheus": 9090}), 0, nil, "is no text")
+	checkResult(t, takeSample(t, Options{}, "prometheus", "up", map[string]any{"prometheus": 9090}), 0, nil, "must be a string")
 
 	guarded := func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer s3cret" {
@@ -220,7 +220,7 @@ func TestCommandProvider(t *testing.T) {
 		`echo '{"value": 1, "baseline": 2}'`:    {1, 2.0, ""},
 		`echo '{"value": 1, "baseline": null}'`: {1, nil, ""},
 		`[ "$PENSTOCK_ENVIRONMENT $PENSTOCK_ARTIFACT $PENSTOCK_COMMIT $PENSTOCK_BASELINE $PENSTOCK_BASELINE_COMMIT" = "production sha256:aa new1 sha256:bb old1" ] && echo 1`: {1, nil, ""},
-		"true":                            {0, nil, "neither a number"},
+		"true":                            {0, nil, "expected a number or"},
 		"echo many":                       {0, nil, `"many"`},
 		"echo NaN":                        {0, nil, "NaN"},
 		"echo no such metric >&2; exit 3": {0, nil, "exit code 3\nno such metric"},
@@ -230,7 +230,7 @@ func TestCommandProvider(t *testing.T) {
 			checkResult(t, takeSample(t, Options{Commands: true}, "command", query, nil), c.value, c.baseline, c.problem)
 		})
 	}
-	checkResult(t, takeSample(t, Options{}, "command", "echo 1", nil), 0, nil, "does not serve the kind command")
+	checkResult(t, takeSample(t, Options{}, "command", "echo 1", nil), 0, nil, "does not serve the command task kind")
 }
 
 // fakeTarget has a router that reports fixed metrics.
@@ -255,7 +255,7 @@ func TestLogProvider(t *testing.T) {
 	checkResult(t, takeSample(t, opts, "log", "panic", nil), 4, 2.0, "")
 	checkResult(t, takeSample(t, opts, "log", "first", nil), 0, nil, "")
 	checkResult(t, takeSample(t, opts, "log", "gone", nil), 0, nil, "no instance of the new version")
-	checkResult(t, takeSample(t, opts, "log", "(", nil), 0, nil, "no regular expression")
+	checkResult(t, takeSample(t, opts, "log", "(", nil), 0, nil, "not a valid RE2 regular expression")
 }
 
 func TestRouterProvider(t *testing.T) {
@@ -276,20 +276,20 @@ func TestRouterProvider(t *testing.T) {
 		{both, "p50", 0.01, 0.02, ""},
 		{both, "p95", 0.2, 0.1, ""},
 		{both, "p99", 1, 2.0, ""},
-		{both, "mood", 0, nil, "it has errors, p50, p95, p99, requests"},
+		{both, "mood", 0, nil, "available metrics: errors, p50, p95, p99, requests"},
 		{idle, "requests", 0, 20.0, ""},
-		{idle, "errors", 0, nil, "no request in the last 30s"},
+		{idle, "errors", 0, nil, "no requests in the last 30s"},
 		{first, "errors", 0.05, nil, ""},
 	} {
 		t.Run(c.query, func(t *testing.T) {
 			checkResult(t, takeSample(t, Options{Targets: map[string]deploy.Driver{"local": fakeTarget{seen: c.seen}}}, "router", c.query, nil), c.value, c.baseline, c.problem)
 		})
 	}
-	checkResult(t, takeSample(t, Options{}, "router", "errors", nil), 0, nil, `target "local" is not known to this worker`)
+	checkResult(t, takeSample(t, Options{}, "router", "errors", nil), 0, nil, `does not support target "local"`)
 }
 
 func TestAnUnknownProvider(t *testing.T) {
-	checkResult(t, takeSample(t, Options{}, "datadog", "x", nil), 0, nil, "it has command, http, log, prometheus, router")
+	checkResult(t, takeSample(t, Options{}, "datadog", "x", nil), 0, nil, "available: command, http, log, prometheus, router")
 }
 
 func TestASampleEndsWithItsTask(t *testing.T) {

@@ -169,13 +169,13 @@ func (a adapter) unsuitableReason(s scanTarget) string {
 	switch {
 	case a.scansSource(s) || a.scansArtifact(s):
 		if a.needsNetwork && s.offline && !hasVulnDBIndex(s.database) {
-			return "needs the network, which this worker must not use, or a database with the index of vuln.go.dev"
+			return "needs network access, which is disabled on this worker, or a database with the vuln.go.dev index"
 		}
 		return ""
 	case s.checkout != "":
-		return "scans Go modules only, and the checkout has no go.mod at its top"
+		return "scans only Go modules, and the checkout has no go.mod at its root"
 	}
-	return "cannot scan an artifact: give a repository and a commit as well"
+	return "cannot scan an artifact; also set repository and commit"
 }
 
 // taskError returns the error for a scan that produced no reliable findings.
@@ -225,7 +225,7 @@ func (a adapter) run(ctx context.Context, job *workers.Job, c invocation, isArti
 	}
 	if slices.Contains(a.emptyExitCodes, code) { // nothing scanned is not the same as clean
 		return []finding{{Tool: a.name, Rule: "nothing-scanned", Severity: low,
-			Title: a.name + " found no packages that it knows how to check"}}, nil
+			Title: a.name + " found no supported packages to check"}}, nil
 	}
 	if !slices.Contains(a.okExitCodes, code) {
 		return nil, taskError("tool_failed", fmt.Sprintf("%s failed with exit code %d: %s", a.name, code, sanitizeLine(firstNonBlank(tail, "no output"))))
@@ -259,7 +259,7 @@ func (a adapter) runCommand(ctx context.Context, job *workers.Job, cmd proc.Comm
 	case exited:
 		return exit.Code, end.Lines(3), nil
 	case notStarted:
-		return 0, "", taskError("tool_missing", start.Error()+"; install it there or take it out of tools")
+		return 0, "", taskError("tool_missing", start.Error()+"; install it on the worker or remove it from tools")
 	}
 	return 0, "", err
 }
@@ -283,7 +283,7 @@ func (c *truncatingWriter) Write(p []byte) (int, error) {
 func readReportFile(path string, a adapter, root string) ([]finding, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, errors.New("there is no report")
+		return nil, errors.New("no report was written")
 	}
 	if err != nil {
 		return nil, err

@@ -25,7 +25,7 @@ func (h *handler) checkBuiltin(job *workers.Job, in inputs, s scanTarget, tools 
 		return nil, err
 	}
 	for _, inv := range invs {
-		fmt.Fprintf(job.Stdout, "%s: module %s, %s, %d modules\n", inv.location, inv.main, firstNonBlank(inv.goTag, "Go version not stated"), len(inv.modules))
+		fmt.Fprintf(job.Stdout, "%s: module %s, %s, %d modules\n", inv.location, inv.main, firstNonBlank(inv.goTag, "Go version unknown"), len(inv.modules))
 		fs = append(fs, inv.findings...)
 		if len(in.Licences) > 0 {
 			dir := s.checkout
@@ -43,7 +43,7 @@ func (h *handler) checkBuiltin(job *workers.Job, in inputs, s scanTarget, tools 
 	if s.checkout != "" {
 		secrets, err := findSecrets(s.checkout)
 		if err != nil {
-			return nil, taskError("source_unreadable", fmt.Sprintf("the checkout cannot be read: %v", err))
+			return nil, taskError("source_unreadable", fmt.Sprintf("cannot read the checkout: %v", err))
 		}
 		fs = append(fs, secrets...)
 	}
@@ -57,15 +57,15 @@ func checkVulnerable(job *workers.Job, invs []inventory, s scanTarget) ([]findin
 		return nil, nil
 	}
 	if s.database == "" {
-		fmt.Fprintf(job.Note, "no vulnerability database: vulnerabilities are not checked; name a folder of OSV files in the input database\n")
+		fmt.Fprintf(job.Note, "no vulnerability database, so vulnerabilities are not checked; set the database input to a directory of OSV files\n")
 		return []finding{{Tool: builtin, Rule: "no-database", Severity: low, Location: findingLocation{Path: invs[0].location},
-			Title: "the known vulnerabilities of its modules were not checked: no database was given"}}, nil
+			Title: "modules were not checked for known vulnerabilities: no database is configured"}}, nil
 	}
 	db, err := openDatabase(s.database)
 	if err != nil {
 		return nil, taskError("database_unreadable", err.Error())
 	}
-	fmt.Fprintf(job.Stdout, "%s: advisories about %d modules\n", s.database, len(db))
+	fmt.Fprintf(job.Stdout, "%s: advisories for %d modules\n", s.database, len(db))
 	var fs []finding
 	for _, inv := range invs {
 		fs = append(fs, inv.match(db)...)
@@ -80,11 +80,11 @@ func (s scanTarget) inventories(tools []string) (invs []inventory, fs []finding,
 	if s.checkout != "" {
 		var others []string
 		if modules, others, err = findManifests(s.checkout); err != nil {
-			return nil, nil, taskError("source_unreadable", fmt.Sprintf("the checkout cannot be read: %v", err))
+			return nil, nil, taskError("source_unreadable", fmt.Sprintf("cannot read the checkout: %v", err))
 		}
 		if len(others) > 0 && !slices.ContainsFunc(tools, func(name string) bool { return adapters[name].multiEcosystem }) {
 			fs = append(fs, finding{Tool: builtin, Rule: "unchecked-packages", Severity: low, Location: findingLocation{Path: sanitizeLine(others[0])},
-				Title: sanitizeLine("the builtin check knows the packages of Go only; add trivy, grype or osv-scanner to tools for those of " + strings.Join(others, ", "))})
+				Title: sanitizeLine("the builtin scanner supports only Go packages; add trivy, grype or osv-scanner to tools to scan " + strings.Join(others, ", "))})
 		}
 	}
 	if s.artifact != "" {
@@ -97,11 +97,11 @@ func (s scanTarget) inventories(tools []string) (invs []inventory, fs []finding,
 	for _, name := range modules {
 		inv, err := inspectSource(filepath.Join(s.checkout, name), name)
 		if err != nil && name == "go.mod" {
-			return nil, nil, taskError("source_unreadable", fmt.Sprintf("go.mod of the checkout: %v", err))
+			return nil, nil, taskError("source_unreadable", fmt.Sprintf("cannot read the checkout's go.mod: %v", err))
 		}
 		if err != nil { // a template or a deliberately broken example
 			fs = append(fs, finding{Tool: builtin, Rule: "unreadable-module", Severity: low, Location: findingLocation{Path: sanitizeLine(name)},
-				Title: sanitizeLine(fmt.Sprintf("its modules were not checked: %v", err))})
+				Title: sanitizeLine(fmt.Sprintf("modules were not checked: %v", err))})
 			continue
 		}
 		invs = append(invs, inv)
@@ -145,18 +145,18 @@ func findManifests(root string) (modules, others []string, err error) {
 // leaves root, including through a symbolic link.
 func resolveWithin(root, name string) (string, error) {
 	if !filepath.IsLocal(name) {
-		return "", fmt.Errorf("%q leads out of the checkout", name)
+		return "", fmt.Errorf("%q is outside the checkout", name)
 	}
 	real, err := filepath.EvalSymlinks(filepath.Join(root, name))
 	if err != nil {
-		return "", fmt.Errorf("%q is not in the checkout", name)
+		return "", fmt.Errorf("%q was not found in the checkout", name)
 	}
 	base, err := filepath.EvalSymlinks(root)
 	if err != nil {
 		return "", err
 	}
 	if real != base && !strings.HasPrefix(real, base+string(filepath.Separator)) {
-		return "", fmt.Errorf("%q leads out of the checkout", name)
+		return "", fmt.Errorf("%q is outside the checkout", name)
 	}
 	return real, nil
 }

@@ -157,19 +157,19 @@ func (inv *inventory) checkLicenses(denied []string, checkout, cache string) []f
 		case !found:
 			unseen = append(unseen, m.Path)
 		case len(ids) == 0:
-			f.Rule, f.Severity, f.Title = "licence-unknown", low, fmt.Sprintf("the licence of %s is not recognised", m.Path)
+			f.Rule, f.Severity, f.Title = "licence-unknown", low, fmt.Sprintf("the license of %s is not recognized", m.Path)
 			fs = append(fs, f)
 		}
 		for _, id := range ids {
 			if slices.ContainsFunc(denied, func(d string) bool { return normalizeSPDXID(d) == normalizeSPDXID(id) }) {
-				f.Rule, f.Severity, f.Title = "licence-denied/"+id, high, fmt.Sprintf("%s is under %s, which is denied", m.Path, id)
+				f.Rule, f.Severity, f.Title = "licence-denied/"+id, high, fmt.Sprintf("%s is licensed under %s, which is denied", m.Path, id)
 				fs = append(fs, f)
 			}
 		}
 	}
 	if len(unseen) > 0 {
 		fs = append(fs, finding{Tool: builtin, Rule: "licence-unchecked", Severity: low, Location: findingLocation{Path: inv.location},
-			Title: sanitizeLine(fmt.Sprintf("the licences of %d modules are unknown because their source is not on this worker: %s", len(unseen), strings.Join(unseen, ", ")))})
+			Title: sanitizeLine(fmt.Sprintf("the licenses of %d modules are unknown because their source is not on this worker: %s", len(unseen), strings.Join(unseen, ", ")))})
 	}
 	return fs
 }

@@ -37,8 +37,8 @@ type inventory struct {
 func inspectBinary(path, commit string) (inventory, error) {
 	bi, err := buildinfo.ReadFile(path)
 	if err != nil {
-		return inventory{}, fmt.Errorf("the artifact is not a Go binary with build information (%w): "+
-			"the builtin check cannot look inside; name another tool in tools", err)
+		return inventory{}, fmt.Errorf("the artifact is not a Go binary with build information (%w), "+
+			"so the builtin scanner cannot inspect it; add another tool to tools", err)
 	}
 	inv := inventory{location: artifactLocation, main: bi.Main.Path, goTag: bi.GoVersion}
 	for _, d := range bi.Deps {
@@ -108,7 +108,7 @@ func (inv *inventory) checkOrigin(settings map[string]string, commit string) {
 		inv.addFinding("other-commit", high, fmt.Sprintf("built from commit %s, not from %s", revision, commit))
 	}
 	if settings["vcs.modified"] == "true" {
-		inv.addFinding("uncommitted-changes", medium, "built from a checkout with changes that are in no commit")
+		inv.addFinding("uncommitted-changes", medium, "built from a checkout with uncommitted changes")
 	}
 }
 
@@ -119,9 +119,9 @@ func (inv *inventory) checkModules() {
 	})
 	for _, m := range inv.modules {
 		if m.local != "" {
-			inv.addFinding("local-module", low, fmt.Sprintf("%s is replaced by the folder %s: its version and vulnerabilities are unknown", m.Path, m.local))
+			inv.addFinding("local-module", low, fmt.Sprintf("%s is replaced by directory %s, so its version and vulnerabilities are unknown", m.Path, m.local))
 		} else if !semver.IsValid(m.Version) {
-			inv.addFinding("unversioned-module", low, fmt.Sprintf("%s has no version (%s): its vulnerabilities are unknown", m.Path, m.Version))
+			inv.addFinding("unversioned-module", low, fmt.Sprintf("%s has no version (%s), so its vulnerabilities are unknown", m.Path, m.Version))
 		}
 	}
 }
@@ -154,17 +154,17 @@ func (inv *inventory) match(db database) []finding {
 	}
 	v := goVersion(inv.goTag)
 	if v == "" {
-		what := "the Go version is not stated"
+		what := "the Go version is not specified"
 		if inv.goTag != "" {
-			what = inv.goTag + " is no released version of Go"
+			what = inv.goTag + " is not a released Go version"
 		}
 		return append(fs, finding{Tool: builtin, Rule: "unversioned-module", Severity: low, Location: findingLocation{Path: inv.location},
-			Title: sanitizeLine(what + ": the vulnerabilities of its standard library are not known")})
+			Title: sanitizeLine(what + ", so standard library vulnerabilities are unknown")})
 	}
 	library := db.match("stdlib", v, inv.location)
 	for i := range library {
 		if inv.isMinimumGo {
-			library[i].Title = sanitizeLine(fmt.Sprintf("%.200s (go.mod allows a build with %s; a toolchain line can name a newer one)", library[i].Title, inv.goTag))
+			library[i].Title = sanitizeLine(fmt.Sprintf("%.200s (go.mod allows building with %s; add a toolchain line to require a newer version)", library[i].Title, inv.goTag))
 		}
 	}
 	return append(fs, library...)
@@ -208,7 +208,7 @@ func (db database) match(path, version, location string) []finding {
 		}
 		title := firstNonBlank(first.Summary, first.Details, first.ID)
 		if worst == 0 { // unrated must not be treated as harmless
-			worst, title = high, title+" (no severity is known; counted as high)"
+			worst, title = high, title+" (severity unknown; counted as high)"
 		}
 		fs = append(fs, finding{Tool: builtin, Rule: sanitizeLine(first.ID), Severity: worst, Title: sanitizeLine(title), Location: findingLocation{Path: location},
 			Package: path, Version: version, Fixed: g.fix, URL: first.Database.URL})

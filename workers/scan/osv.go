@@ -117,10 +117,10 @@ func openDatabase(folder string) (database, error) {
 		return nil
 	})
 	if err == nil && files == 0 {
-		err = errors.New("there is no .json file in it")
+		err = errors.New("no .json files found")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the vulnerability database %s: %w", folder, err)
+		return nil, fmt.Errorf("cannot read vulnerability database %s: %w", folder, err)
 	}
 	return db, nil
 }
@@ -143,7 +143,7 @@ func readAdvisory(p []byte) (*advisory, error) {
 		return nil, fmt.Errorf("not in the OSV format: %w", err)
 	}
 	if head.ID == "" {
-		return nil, errors.New("not in the OSV format: it has no id")
+		return nil, errors.New("not in the OSV format: id is missing")
 	}
 	about := false
 	for _, af := range head.Affected {

@@ -42,7 +42,7 @@ func writeReport(to io.Writer, tools []string, fs []finding) error {
 		w.err = w.w.Flush()
 	}
 	if w.err != nil {
-		return fmt.Errorf("the merged report cannot be written: %w", w.err)
+		return fmt.Errorf("cannot write the merged report: %w", w.err)
 	}
 	return nil
 }

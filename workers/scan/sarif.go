@@ -130,7 +130,7 @@ func (n *wholeNumber) UnmarshalJSON(text []byte) error {
 	}
 	f, err := strconv.ParseFloat(strings.Trim(string(text), `"`), 64)
 	if err != nil || f != math.Trunc(f) || math.Abs(f) > math.MaxInt32 {
-		return fmt.Errorf("got %.40s, want a whole number", text)
+		return fmt.Errorf("expected a whole number, got %.40s", text)
 	}
 	*n = wholeNumber(f)
 	return nil
@@ -196,7 +196,7 @@ func readRuns(report io.Reader) ([]sarifRun, error) {
 		return d.Decode(&discardedValue{})
 	})
 	if err == nil && (n == 0 || n > len(runs)) {
-		err = errors.New("the report has no runs or an empty run: no tool has scanned")
+		err = errors.New("the report has no runs or an empty run, so nothing was scanned")
 	}
 	return runs, err
 }
@@ -220,9 +220,9 @@ func (run *sarifRun) checkCompleted() error {
 	case incomplete:
 		return fmt.Errorf("%s reports that it did not complete: %s", tool, firstNonBlank(sanitizeLine(reason), "no reason given"))
 	case len(run.External.Results) > 0:
-		return fmt.Errorf("the results of %s are in separate files, which are not supported: let it write a single report", tool)
+		return fmt.Errorf("the results of %s are in separate files, which is not supported; configure it to write a single report", tool)
 	case !run.HasResults:
-		return fmt.Errorf("the report of %s has no list of results, so the tool did not scan (without findings the list is empty)", tool)
+		return fmt.Errorf("the report from %s has no results list, so the tool did not scan (a clean scan has an empty list)", tool)
 	}
 	return nil
 }
@@ -250,7 +250,7 @@ func eachProperty(report io.Reader, f func(run int, name string, d *json.Decoder
 		return d.Decode(&discardedValue{})
 	})
 	if err == nil && d.More() {
-		err = errors.New("unexpected data after its end")
+		err = errors.New("unexpected trailing data")
 	}
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
@@ -259,7 +259,7 @@ func eachProperty(report io.Reader, f func(run int, name string, d *json.Decoder
 		return runs, fmt.Errorf("the report is not SARIF: %w", err)
 	}
 	if !hasRuns || !strings.HasPrefix(version, "2.") {
-		return runs, errors.New("the report is not SARIF 2.1.0: it has no runs or another version")
+		return runs, errors.New("the report is not SARIF 2.1.0: it has no runs or a different version")
 	}
 	return runs, nil
 }
@@ -303,7 +303,7 @@ func tokenError(err error, got json.Token, want string) error {
 	if err != nil {
 		return err
 	}
-	return fmt.Errorf("got %.20q, want %s", fmt.Sprint(got), want)
+	return fmt.Errorf("expected %s, got %.20q", want, fmt.Sprint(got))
 }
 
 // discardedValue decodes any JSON value and discards it.

@@ -27,11 +27,11 @@ func read(t *testing.T, a adapter, run string) []string {
 
 func TestReadSARIF_RejectsIncompleteRun(t *testing.T) {
 	for runs, reason := range map[string]string{
-		``:                                 "no tool has scanned",
-		`{}`:                               "no tool has scanned",
-		`{"tool":{"driver":{"name":"x"}}}`: "no list of results",
-		`{"tool":{"driver":{"name":"x"}},"results":null}`:                                                                                                       "no list of results",
-		`{"results":[]},{"tool":{"driver":{"name":"second"}}}`:                                                                                                  "second has no list of results",
+		``:                                 "nothing was scanned",
+		`{}`:                               "nothing was scanned",
+		`{"tool":{"driver":{"name":"x"}}}`: "no results list",
+		`{"tool":{"driver":{"name":"x"}},"results":null}`:                                                                                                       "no results list",
+		`{"results":[]},{"tool":{"driver":{"name":"second"}}}`:                                                                                                  "second has no results list",
 		`{"results":[],"invocations":[{"processStartFailureMessage":"no such file"}]}`:                                                                          "no such file",
 		`{"results":[],"invocations":[{"toolExecutionNotifications":[{"level":"ERROR"}]}]}`:                                                                     "no reason given",
 		`{"results":[],"invocations":[{"executionSuccessful":false}]}`:                                                                                          "no reason given",
@@ -39,9 +39,9 @@ func TestReadSARIF_RejectsIncompleteRun(t *testing.T) {
 		`{"results":[],"invocations":[{"toolExecutionNotifications":[{"level":"error","message":{"text":"timeout"}}]}]}`:                                        "timeout",
 		`{"results":[],"invocations":[{"executionSuccessful":true,"toolConfigurationNotifications":[{"level":"error","message":{"text":"bad rule"}}]}]}`:        "bad rule",
 		`{"results":[],"invocations":[{"executionSuccessful":false,"toolExecutionNotifications":[{"level":"error","exception":{"message":"out of memory"}}]}]}`: "out of memory",
-		`{"results":[]}]} {"version":"2.1.0","runs":[{"results":[]}`:                                                                                            "data after its end",
+		`{"results":[]}]} {"version":"2.1.0","runs":[{"results":[]}`:                                                                                            "trailing data",
 		`{"results":[{"ruleId":"a"}`: "unexpected",
-		`{"results":{}}`:             "want a list",
+		`{"results":{}}`:             "expected a list",
 	} {
 		fs, err := readSARIF(strings.NewReader(`{"version":"2.1.0","runs":[`+runs+`]}`), anySARIF, "")
 		if err == nil || !strings.Contains(err.Error(), reason) {

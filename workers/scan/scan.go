@@ -135,7 +135,7 @@ func (h *handler) scan(ctx context.Context, job *workers.Job, in inputs) (map[st
 		}
 		fmt.Fprintf(job.Note, "%s: %d findings\n", name, len(found))
 		if slices.ContainsFunc(found, func(f finding) bool { return strings.ContainsRune(f.Title+f.Location.Path, utf8.RuneError) }) {
-			fmt.Fprintf(job.Note, "%s: the report is not in UTF-8; unreadable characters are shown as %c\n", name, utf8.RuneError)
+			fmt.Fprintf(job.Note, "%s: the report is not valid UTF-8; invalid characters are shown as %c\n", name, utf8.RuneError)
 		}
 		fs = append(fs, found...)
 	}
@@ -162,7 +162,7 @@ func storeReport(ctx context.Context, job *workers.Job, tools []string, fs []fin
 		return "", err
 	}
 	if digest, _, err = job.Artifacts.Put(ctx, "scan.sarif", f); err != nil {
-		return "", fmt.Errorf("the report cannot be stored: %w", err)
+		return "", fmt.Errorf("cannot store the report: %w", err)
 	}
 	return digest, nil
 }
@@ -222,7 +222,7 @@ func fetchArtifact(ctx context.Context, job *workers.Job, digest string) (string
 		if ctx.Err() != nil {
 			return "", err
 		}
-		return "", taskError("artifact_missing", fmt.Sprintf("the artifact %s cannot be fetched: %v", digest, err))
+		return "", taskError("artifact_missing", fmt.Sprintf("cannot fetch artifact %s: %v", digest, err))
 	}
 	return f.Name(), f.Close()
 }
@@ -237,8 +237,8 @@ func (h *handler) databasePath(in inputs, checkout string) (string, error) {
 	case in.Database == "": // from Options: relative to the worker's working directory
 		return filepath.Abs(name)
 	case checkout == "":
-		return "", taskError("database_unreadable", fmt.Sprintf("the vulnerability database %q is a path in the checkout, and there is none: "+
-			"give a repository and a commit, or an absolute path", sanitizeLine(name)))
+		return "", taskError("database_unreadable", fmt.Sprintf("vulnerability database %q is a relative path, but there is no checkout; "+
+			"set repository and commit, or use an absolute path", sanitizeLine(name)))
 	}
 	path, err := resolveWithin(checkout, name)
 	if err != nil {
@@ -272,7 +272,7 @@ func (in inputs) selectTools(s scanTarget) ([]string, error) {
 	tools = slices.Compact(tools)
 	for _, name := range tools {
 		if why := adapters[name].unsuitableReason(s); why != "" && name != builtin && name != anySARIF.name {
-			return nil, taskError("tool_unsuitable", fmt.Sprintf("%s %s; or take it out of tools", name, why))
+			return nil, taskError("tool_unsuitable", fmt.Sprintf("%s %s; alternatively, remove it from tools", name, why))
 		}
 	}
 	return tools, nil

@@ -224,8 +224,8 @@ func TestScan_Failures(t *testing.T) {
 		{map[string]any{"tools": []string{"govulncheck"}}, "tool_failed", "signal"},
 		{map[string]any{"tools": []string{"osv-scanner"}}, "tool_missing", "osv-scanner is not installed"},
 		{map[string]any{"sarif": "missing.sarif"}, "report_unreadable", "missing.sarif"},
-		{map[string]any{"sarif": "../../etc/passwd"}, "report_unreadable", "out of the checkout"},
-		{map[string]any{"sarif": "link.sarif"}, "report_unreadable", "out of the checkout"},
+		{map[string]any{"sarif": "../../etc/passwd"}, "report_unreadable", "outside the checkout"},
+		{map[string]any{"sarif": "link.sarif"}, "report_unreadable", "outside the checkout"},
 		{map[string]any{"sarif": "empty.sarif"}, "report_unreadable", "empty"},
 		{map[string]any{"sarif": "broken.sarif"}, "report_unreadable", "not SARIF"},
 		{map[string]any{"sarif": "other.json"}, "report_unreadable", "not SARIF"},
@@ -253,10 +253,10 @@ func TestGovulncheck_UnsuitableTargets(t *testing.T) {
 	installFakeTool(t, "govulncheck", "echo only works with Go modules >&2; exit 1\n")
 	dir, commit := repository(t, map[string]string{"index.js": "", "sub/go.mod": "module a.example/m\n"})
 	r, _ := runScan(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "tools": []string{"govulncheck"}})
-	wantFailure(t, r, "tool_unsuitable", "no go.mod at its top")
+	wantFailure(t, r, "tool_unsuitable", "no go.mod at its root")
 	dir, commit = repository(t, map[string]string{"go.mod": "module a.example/m\n"})
 	r, _ = runScan(t, scan.Options{Offline: true}, map[string]any{"repository": dir, "commit": commit, "tools": []string{"govulncheck"}})
-	wantFailure(t, r, "tool_unsuitable", "needs the network")
+	wantFailure(t, r, "tool_unsuitable", "needs network access")
 }
 
 func TestScan_ReadsExternalSARIF(t *testing.T) {

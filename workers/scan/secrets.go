@@ -25,7 +25,7 @@ var secretPatterns = []struct {
 	form       *regexp.Regexp
 }{
 	{"private-key", "a private key", []string{"PRIVATE KEY"}, regexp.MustCompile(`-----BEGIN (?:[A-Z0-9]+ )*PRIVATE KEY(?: BLOCK)?-----`)},
-	{"aws-access-key", "an AWS access key id", []string{"AKIA", "ASIA"}, regexp.MustCompile(`\b(?:AKIA|ASIA)[A-Z2-7]{16}\b`)},
+	{"aws-access-key", "an AWS access key ID", []string{"AKIA", "ASIA"}, regexp.MustCompile(`\b(?:AKIA|ASIA)[A-Z2-7]{16}\b`)},
 	{"github-token", "a GitHub token", []string{"ghp_", "gho_", "ghu_", "ghs_", "ghr_", "github_pat_"},
 		regexp.MustCompile(`\b(?:gh[pousr]_[A-Za-z0-9]{36,255}|github_pat_[A-Za-z0-9]{22}_[A-Za-z0-9]{59})\b`)},
 	{"slack-token", "a Slack token", []string{"xox", "xapp-"}, regexp.MustCompile(`\bxox[abeoprs]-(?:\d+-)?[A-Za-z0-9-]{20,}\b|\bxapp-\d-[A-Z0-9]+-\d+-[a-f0-9]{32,}\b`)},
@@ -71,7 +71,7 @@ func findSecrets(root string) ([]finding, error) {
 	})
 	if len(skipped) > 0 {
 		found = append(found, finding{Tool: builtin, Rule: "unsearched-files", Severity: low, Location: findingLocation{Path: sanitizeLine(skipped[0])},
-			Title: sanitizeLine(fmt.Sprintf("%d files larger than %d MiB were not searched for secrets: %s", len(skipped), maxSourceFileSize>>20, strings.Join(skipped, ", ")))})
+			Title: sanitizeLine(fmt.Sprintf("%d files larger than %d MiB were not scanned for secrets: %s", len(skipped), maxSourceFileSize>>20, strings.Join(skipped, ", ")))})
 	}
 	return found, err
 }
@@ -108,7 +108,7 @@ func secretsInLine(l, rest []byte, at findingLocation) (found []finding) {
 			seen[value] = true
 			at.Column = utf8.RuneCount(l[:m[0]]) + 1
 			found = append(found, finding{Tool: builtin, Rule: p.rule, Severity: high, Location: at,
-				Title: fmt.Sprintf("%s is in the source: %s", p.what, maskSecret(p.rule, value))})
+				Title: fmt.Sprintf("source contains %s: %s", p.what, maskSecret(p.rule, value))})
 		}
 	}
 	return found

@@ -49,7 +49,7 @@ func readReports(dir, pattern string) (*report, error) {
 		return nil
 	})
 	if err == nil && found == 0 {
-		err = fmt.Errorf("the command wrote no file %s", pattern)
+		err = fmt.Errorf("the command did not write %s", pattern)
 	}
 	return r, err
 }
@@ -58,7 +58,7 @@ func readReports(dir, pattern string) (*report, error) {
 func removeReports(dir, pattern string) error {
 	_, err := eachReport(dir, pattern, func(root *os.Root, name string) error { return root.Remove(name) })
 	if err != nil {
-		return fmt.Errorf("an old report cannot be removed: %w", err)
+		return fmt.Errorf("cannot remove an old report: %w", err)
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func eachReport(dir, pattern string, do func(root *os.Root, name string) error) 
 	defer root.Close()
 	want := strings.Split(path.Clean(filepath.ToSlash(pattern)), "/")
 	if _, err := path.Match(path.Join(want...), ""); err != nil {
-		return 0, kind.Fail(kind.BadInputs, "report %q is not a pattern: %v", pattern, err)
+		return 0, kind.Fail(kind.BadInputs, "report %q is not a valid pattern: %v", pattern, err)
 	}
 	err = fs.WalkDir(root.FS(), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -130,7 +130,7 @@ func (r *report) addJUnit(document []byte) error {
 			return j.finish()
 		}
 		if err != nil {
-			return fmt.Errorf("not readable as XML: %w", err)
+			return fmt.Errorf("invalid XML: %w", err)
 		}
 		switch t := token.(type) {
 		case xml.StartElement:
@@ -238,7 +238,7 @@ func (j *junitReader) recordFailure() {
 
 func (j *junitReader) end(e xml.EndElement) error {
 	if j.parent() != e.Name.Local {
-		return fmt.Errorf("not readable as XML: element %s is closed by %s", j.parent(), e.Name.Local)
+		return fmt.Errorf("invalid XML: element %s is closed by %s", j.parent(), e.Name.Local)
 	}
 	j.open = j.open[:len(j.open)-1]
 	switch e.Name.Local {
@@ -277,7 +277,7 @@ func (j *junitReader) finish() error {
 		return errors.New("the report is empty")
 	}
 	if len(j.open) > 0 {
-		return fmt.Errorf("the report ends inside the element %s", j.parent())
+		return fmt.Errorf("the report ends inside element %s", j.parent())
 	}
 	if j.declared > 0 && !j.hasResults {
 		return fmt.Errorf("the report counts %d failures but contains no test cases", j.declared)
@@ -360,7 +360,7 @@ func toUTF8(document []byte) ([]byte, error) {
 		e, err = htmlindex.Get(strings.NewReplacer("-", "", "_", "").Replace(name))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("encoding %s is not supported: write the report in UTF-8", m[1])
+		return nil, fmt.Errorf("encoding %s is not supported; write the report in UTF-8", m[1])
 	}
 	return e.NewDecoder().Bytes(body)
 }

@@ -217,7 +217,7 @@ func TestInvalidJUnitReportsAreRejected(t *testing.T) {
 		"empty":       {"", "empty"},
 		"not XML":     {"PASS", "empty"},
 		"HTML":        {"<html><body/></html>", "root element is html"},
-		"cut":         {`<testsuite><testcase name="a"/>`, "ends inside the element testsuite"},
+		"cut":         {`<testsuite><testcase name="a"/>`, "ends inside element testsuite"},
 		"cut in tag":  {`<testsuite><testca`, "XML"},
 		"crossed":     {`<testsuite><testcase></testsuite></testcase>`, "closed by"},
 		"two roots":   {`<testsuite/><testsuite/>`, "root element is testsuite"},

@@ -130,7 +130,7 @@ func (h *handler) test(ctx context.Context, job *workers.Job) (map[string]any, e
 	}
 	fmt.Fprintf(job.Note, "%d passed, %d failed, %d skipped\n", r.passed, r.failed, r.skipped)
 	for _, name := range r.flaky {
-		fmt.Fprintf(job.Note, "flaky: %s failed and then passed when run again\n", name)
+		fmt.Fprintf(job.Note, "flaky: %s failed, then passed on a rerun\n", name)
 	}
 	return map[string]any{"passed": r.passed, "failed": r.failed, "skipped": r.skipped, "coverage": coverage,
 		"failures": r.names(), "durationMs": o.took.Milliseconds()}, nil
@@ -148,13 +148,13 @@ func parseInputs(job *workers.Job) (in inputs, err error) {
 	}
 	switch {
 	case in.Format != formatGo && in.Format != formatJUnit:
-		return in, kind.Fail(kind.BadInputs, "format %q is not supported: use go or junit", in.Format)
+		return in, kind.Fail(kind.BadInputs, "format %q is not supported; use go or junit", in.Format)
 	case in.Format == formatJUnit && in.Report == "":
-		return in, kind.Fail(kind.BadInputs, "format junit needs `report`: the files that the command writes, relative to the root of the checkout")
+		return in, kind.Fail(kind.BadInputs, "format junit requires `report`; set it to the files that the command writes, relative to the root of the checkout")
 	case in.Format == formatGo && in.Report != "":
 		return in, kind.Fail(kind.BadInputs, "format go reads the output of the command and cannot be combined with `report`")
 	case in.Report != "" && !filepath.IsLocal(filepath.FromSlash(in.Report)):
-		return in, kind.Fail(kind.BadInputs, "report %q: give a path inside the checkout", in.Report)
+		return in, kind.Fail(kind.BadInputs, "report %q must be a path inside the checkout", in.Report)
 	}
 	return in, nil
 }
@@ -190,7 +190,7 @@ func (h *handler) plan(ctx context.Context, job *workers.Job, in inputs, src *gi
 		return p, nil
 	}
 	if _, err := os.Stat(filepath.Join(p.dir, "go.mod")); err != nil || in.Format != formatGo {
-		return p, kind.Fail("no_test_command", "commit %s needs `command`: there is a default only for a directory with go.mod and without `report`", src.Commit)
+		return p, kind.Fail("no_test_command", "`command` is required for commit %s; the default applies only to a directory with go.mod when `report` is not set", src.Commit)
 	}
 	p.profile = filepath.Join(job.Dir, "cover.out")
 	// -count=1, because a cached result says nothing about the service at
@@ -239,7 +239,7 @@ func (o *commandResult) report(in inputs, checkout string) (r *report, err error
 		r, err = o.goTest.report()
 	}
 	if err != nil {
-		message := fmt.Sprintf("the result of the tests cannot be read: %v", err)
+		message := fmt.Sprintf("cannot read the test results: %v", err)
 		if o.err != nil {
 			message += fmt.Sprintf("; %v", o.err)
 		}

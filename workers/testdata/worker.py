@@ -253,7 +253,7 @@ def work(task, end):
     if text == "wait":
         end.wait()
         say(2, "cancelled\n", True)
-        return {"outcome": "cancelled", "error": {"code": "cancelled", "message": "the task was cancelled"}}
+        return {"outcome": "cancelled", "error": {"code": "cancelled", "message": "the task was canceled"}}
     say(2, "done\n", True)
     return {"outcome": "succeeded", "outputs": {"letters": sum(c.isalpha() for c in text)}}
 

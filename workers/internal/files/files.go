@@ -11,7 +11,7 @@ import (
 )
 
 // ErrLocked means that another process holds the lock.
-var ErrLocked = errors.New("another process has the lock")
+var ErrLocked = errors.New("another process holds the lock")
 
 // Write atomically replaces a file with v as JSON and syncs it to disk.
 func Write(path string, v any) error {

@@ -131,13 +131,13 @@ func (i *Image) Needs(image string, platforms []string) error {
 	for _, text := range platforms {
 		want, err := v1.ParsePlatform(text)
 		if err != nil || want.OS == "" || want.Architecture == "" {
-			return fail("bad_inputs", false, "%q is not a platform; one is linux/arm64", text)
+			return fail("bad_inputs", false, "invalid platform %q; use a value like linux/arm64", text)
 		}
 		if !slices.ContainsFunc(i.Platforms, func(p string) bool {
 			have, err := v1.ParsePlatform(p)
 			return err == nil && have.Satisfies(*want)
 		}) {
-			return fail(CodeNoPlatform, false, "%s is for %s and not for %s: build it for that platform too", image, cmp.Or(strings.Join(i.Platforms, ", "), "no platform"), text)
+			return fail(CodeNoPlatform, false, "%s is built for %s, not %s; build it for that platform too", image, cmp.Or(strings.Join(i.Platforms, ", "), "no platform"), text)
 		}
 	}
 	return nil

@@ -65,7 +65,7 @@ func Parse(image string) (Reference, error) {
 		r.Repository, err = name.NewRepository(r.Name)
 	}
 	if err != nil {
-		return r, fail(CodeBadImage, false, "%q is not the name of an image; one is registry.acme.example/shop:1.4", image)
+		return r, fail(CodeBadImage, false, "invalid image name %q; use a name like registry.acme.example/shop:1.4", image)
 	}
 	return r, nil
 }
@@ -93,7 +93,7 @@ func Options(ctx context.Context, of name.Registry) []remote.Option {
 // Denied returns the error for an image that the registry denied access to,
 // with the registry's explanation.
 func Denied(r Reference, reason string) error {
-	return fail(CodeDenied, false, "%s gives no access to %s (%s): the login of this worker is missing, has expired or does not suffice; as the worker's user, run docker login %s",
+	return fail(CodeDenied, false, "%s denied access to %s (%s): this worker's credentials are missing, expired or insufficient; as the worker's user, run docker login %s",
 		host(r), r, reason, host(r))
 }
 
@@ -115,16 +115,16 @@ func Failed(r Reference, err error) error {
 	case errors.As(err, &apiErr) && (apiErr.StatusCode == http.StatusUnauthorized || apiErr.StatusCode == http.StatusForbidden):
 		return Denied(r, errorSummary(apiErr))
 	case errors.As(err, &apiErr) && apiErr.StatusCode == http.StatusNotFound:
-		return fail(CodeNoImage, false, "%s has no image %s (%s): look at the name and the tag, and whether it was pushed", host, image, errorSummary(apiErr))
+		return fail(CodeNoImage, false, "%s has no image %s (%s); check the name and tag, and that the image was pushed", host, image, errorSummary(apiErr))
 	case errors.As(err, &apiErr) && !apiErr.Temporary():
-		return fail(CodeRefused, false, "%s refuses a request about %s: %s", host, image, errorSummary(apiErr))
+		return fail(CodeRefused, false, "%s rejected the request for %s: %s", host, image, errorSummary(apiErr))
 	case errors.As(err, &untrusted):
-		return fail(CodeUntrusted, false, "the certificate of %s is not trusted on this worker (%v): write the certificate of its authority to %s",
+		return fail(CodeUntrusted, false, "this worker does not trust the certificate of %s (%v); add its CA certificate to %s",
 			host, untrusted.Err, filepath.Join(certsDir, host, "ca.crt"))
 	case errors.As(err, &apiErr):
-		return fail(CodeAway, true, "%s cannot answer about %s now: %s", host, image, errorSummary(apiErr))
+		return fail(CodeAway, true, "%s is temporarily unable to serve %s: %s", host, image, errorSummary(apiErr))
 	}
-	return fail(CodeAway, true, "%s does not answer: %v", host, err)
+	return fail(CodeAway, true, "cannot reach %s: %v", host, err)
 }
 
 // errorSummary returns the registry's error message on one line.

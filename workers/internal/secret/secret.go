@@ -73,7 +73,7 @@ func Resolve(ctx context.Context, reference string) (string, error) {
 	scheme, rest, _ := strings.Cut(reference, ":")
 	read := sources[scheme]
 	if read == nil { // do not echo it, because it may be the secret itself
-		return "", fail(codeMissing, "it is no reference that this worker knows; use one of %s", strings.Join(slices.Sorted(maps.Keys(sources)), ":, ")+":")
+		return "", fail(codeMissing, "unsupported secret reference; use one of %s", strings.Join(slices.Sorted(maps.Keys(sources)), ":, ")+":")
 	}
 	return resolve(ctx, reference, rest, read)
 }
@@ -88,20 +88,20 @@ func ResolveURL(ctx context.Context, reference string) (string, error) {
 }
 
 func resolve(ctx context.Context, reference, rest string, read func(context.Context, string) (string, error)) (string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, resolveTimeout, fmt.Errorf("no answer within %s", resolveTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, resolveTimeout, fmt.Errorf("no response within %s", resolveTimeout))
 	defer cancel()
 	value, err := read(ctx, rest)
 	value = strings.TrimSuffix(strings.TrimSuffix(value, "\n"), "\r")
 	switch {
 	case err != nil:
 	case strings.TrimSpace(value) == "":
-		err = fail(codeMissing, "it is empty")
+		err = fail(codeMissing, "the value is empty")
 	case len(value) > maxSize:
-		err = fail(codeMissing, "it is longer than %d KiB", maxSize>>10)
+		err = fail(codeMissing, "the value exceeds %d KiB", maxSize>>10)
 	case strings.Contains(value, "\x00"):
-		err = fail(codeMissing, "it has a zero byte, which no variable can have; store it in base64")
+		err = fail(codeMissing, "the value contains a NUL byte, which an environment variable cannot hold; store it as base64")
 	case strings.Contains(value, `"penstock_kind"`):
-		err = fail(CodeNotAllowed, "it is a credential of Penstock")
+		err = fail(CodeNotAllowed, "the value is a Penstock credential, which is not allowed")
 	default:
 		return value, nil
 	}
@@ -117,36 +117,36 @@ var reservedVariables = regexp.MustCompile(`(?i)^(NATS|VAULT|BAO)_|^PROMETHEUS_T
 
 func fromVariable(_ context.Context, name string) (string, error) {
 	if reservedVariables.MatchString(name) {
-		return "", fail(CodeNotAllowed, "it belongs to the worker itself; use a variable with another name")
+		return "", fail(CodeNotAllowed, "this variable is reserved for the worker; use another name")
 	}
 	value, ok := os.LookupEnv(name)
 	if !ok {
-		return "", fail(codeMissing, "the variable is not set in this worker")
+		return "", fail(codeMissing, "the variable is not set on this worker")
 	}
 	return value, nil
 }
 
 func fromFolder(ctx context.Context, path string) (string, error) {
 	if path = filepath.Clean(path); !filepath.IsAbs(path) {
-		return "", fail(codeMissing, "write the whole path of the file, from the root")
+		return "", fail(codeMissing, "the file path must be absolute")
 	}
 	for _, folder := range filepath.SplitList(os.Getenv(foldersVariable)) {
 		if inside, err := filepath.Rel(folder, path); err == nil && filepath.IsAbs(folder) && filepath.IsLocal(inside) {
 			return fromFile(ctx, path)
 		}
 	}
-	return "", fail(CodeNotAllowed, "this worker may not read it; set %s=%s in its environment to allow the files in this folder", foldersVariable, filepath.Dir(path))
+	return "", fail(CodeNotAllowed, "this worker is not allowed to read the file; set %s=%s in its environment to allow that directory", foldersVariable, filepath.Dir(path))
 }
 
 func fromFile(_ context.Context, path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return "", fail(codeMissing, "this worker cannot read it: %v", errors.Unwrap(err))
+		return "", fail(codeMissing, "cannot read the file: %v", errors.Unwrap(err))
 	}
 	defer f.Close()
 	value, err := io.ReadAll(io.LimitReader(f, maxSize+2))
 	if err != nil {
-		return "", fail(codeMissing, "this worker cannot read it: %v", errors.Unwrap(err))
+		return "", fail(codeMissing, "cannot read the file: %v", errors.Unwrap(err))
 	}
 	return string(value), nil
 }
@@ -155,9 +155,9 @@ func fromSystemd(ctx context.Context, name string) (string, error) {
 	dir := os.Getenv("CREDENTIALS_DIRECTORY")
 	switch {
 	case name == "" || name == "." || name == ".." || strings.ContainsAny(name, `/\`):
-		return "", fail(codeMissing, "a credential of systemd has a name without slashes")
+		return "", fail(codeMissing, "a systemd credential name must be a file name without slashes")
 	case dir == "":
-		return "", fail(codeMissing, "systemd gives this worker no credentials; add LoadCredential=%s:PATH to its unit", name)
+		return "", fail(codeMissing, "this worker has no systemd credentials; add LoadCredential=%s:PATH to its unit", name)
 	}
 	return fromFile(ctx, filepath.Join(dir, name))
 }
@@ -165,10 +165,10 @@ func fromSystemd(ctx context.Context, name string) (string, error) {
 func fromProgram(ctx context.Context, command string) (string, error) {
 	args := strings.Fields(command)
 	if len(args) == 0 {
-		return "", fail(codeMissing, "name the program, then its arguments")
+		return "", fail(codeMissing, "specify a program, followed by its arguments")
 	}
 	if !slices.Contains(filepath.SplitList(os.Getenv(programsVariable)), args[0]) {
-		return "", fail(CodeNotAllowed, "this worker may not run it; set %s=%s in its environment to allow this program", programsVariable, args[0])
+		return "", fail(CodeNotAllowed, "this worker is not allowed to run the program; set %s=%s in its environment to allow it", programsVariable, args[0])
 	}
 	var out limitedBuffer
 	err := proc.Run(ctx, proc.Command{Args: args, Dir: os.TempDir(), Env: os.Environ(), Stdout: &out, Grace: time.Second})

@@ -58,12 +58,12 @@ func TestVariables(t *testing.T) {
 	t.Setenv("NATS_PASSWORD", value)
 	t.Setenv("PENSTOCK_ENGINE_PASSWORD", value)
 	wantValue(t, "env:TEST_DSN", value)
-	wantError(t, "env:TEST_UNSET", "secret_missing", "not set in this worker")
+	wantError(t, "env:TEST_UNSET", "secret_missing", "not set on this worker")
 	wantError(t, "env:TEST_EMPTY", "secret_missing", "empty")
 	wantError(t, "env:TEST_LONG", "secret_missing", "64 KiB")
-	wantError(t, "env:TEST_WORKER", "secret_not_allowed", "credential of Penstock")
+	wantError(t, "env:TEST_WORKER", "secret_not_allowed", "Penstock credential")
 	for _, own := range []string{"VAULT_TOKEN", "NATS_PASSWORD", "PENSTOCK_ENGINE_PASSWORD"} {
-		wantError(t, "env:"+own, "secret_not_allowed", "belongs to the worker")
+		wantError(t, "env:"+own, "secret_not_allowed", "reserved for the worker")
 	}
 	if _, err := secret.Resolve(t.Context(), value); err == nil || strings.Contains(err.Error(), "hunter2") || !strings.Contains(err.Error(), "env:, exec:, file:, systemd:, vault:") {
 		t.Errorf("a value in the place of a reference: %v", err)
@@ -83,9 +83,9 @@ func TestFilesBelowAllowedFoldersOnly(t *testing.T) {
 	wantValue(t, "file:"+filepath.Join(allowed, "deep", "db"), value)
 	wantError(t, "file:"+filepath.Join(allowed, "none"), "secret_missing", "no such file")
 	wantError(t, "file:"+allowed, "secret_missing", "is a directory")
-	wantError(t, "file:"+allowed+"/../shadow", "secret_not_allowed", "may not read")
-	wantError(t, "file:"+allowed+"-too/db", "secret_not_allowed", "may not read")
-	wantError(t, "file:db", "secret_missing", "whole path")
+	wantError(t, "file:"+allowed+"/../shadow", "secret_not_allowed", "not allowed to read")
+	wantError(t, "file:"+allowed+"-too/db", "secret_not_allowed", "not allowed to read")
+	wantError(t, "file:db", "secret_missing", "must be absolute")
 
 	if got, err := secret.ResolveURL(t.Context(), "file:"+filepath.Join(root, "shadow")); got != value || err != nil {
 		t.Errorf("the address of a channel is %q, %v", got, err)
@@ -118,9 +118,9 @@ func TestOnlyAllowedProgramsRun(t *testing.T) {
 	t.Setenv("PENSTOCK_SECRET_PROGRAMS", "/bin/none:"+program)
 	wantValue(t, "exec:"+program+" a;b", value) // no shell interprets it
 	wantError(t, "exec:"+program+" b", "secret_unavailable", "exit code 3")
-	wantError(t, "exec:/bin/none", "secret_missing", "could not be started")
-	wantError(t, "exec:", "secret_missing", "name the program")
-	wantError(t, "exec:sh -c true", "secret_not_allowed", "may not run it")
+	wantError(t, "exec:/bin/none", "secret_missing", "cannot start")
+	wantError(t, "exec:", "secret_missing", "specify a program")
+	wantError(t, "exec:sh -c true", "secret_not_allowed", "not allowed to run the program")
 
 	write(t, program, "#!/bin/sh\nexec sleep 600\n")
 	ctx, cancel := context.WithCancel(t.Context())

@@ -42,7 +42,7 @@ func Environ(variables, secrets map[string]string) (map[string]string, error) {
 	for name, value := range secrets {
 		variable := "PENSTOCK_SECRET_" + VariableName(name)
 		if _, taken := env[variable]; taken {
-			return nil, fail(codeMissing, "two secrets would be the variable %s; rename one of them", variable)
+			return nil, fail(codeMissing, "two secrets map to the same variable %s; rename one of them", variable)
 		}
 		env[variable] = value
 	}
@@ -62,7 +62,7 @@ func Asked(variables, secrets map[string]string) (map[string]string, error) {
 		if asked := secretRefPattern.FindStringSubmatch(text); asked != nil {
 			value, ok := secrets[asked[1]]
 			if !ok {
-				return nil, fail(codeMissing, "the variable %s asks for the secret %s, which the state does not name; add secrets: [%s] to the state", name, asked[1], asked[1])
+				return nil, fail(codeMissing, "variable %s refers to secret %s, which the state does not list; add secrets: [%s] to the state", name, asked[1], asked[1])
 			}
 			env[name] = value
 		}
@@ -86,13 +86,13 @@ func VariableName(name string) string {
 func WriteFiles(dir string, secrets map[string]string, perm fs.FileMode) error {
 	for name, value := range secrets {
 		if name != filepath.Base(name) || !filepath.IsLocal(name) {
-			return fail(codeMissing, "the name of the secret %s cannot be that of a file; rename it", name)
+			return fail(codeMissing, "secret name %s is not a valid file name; rename the secret", name)
 		}
 		if strings.Contains(value, "\n") {
 			value += "\n"
 		}
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(value), perm); err != nil {
-			return fail(codeUnavailable, "the file of the secret %s cannot be written: %v", name, errors.Unwrap(err))
+			return fail(codeUnavailable, "cannot write the file for secret %s: %v", name, errors.Unwrap(err))
 		}
 	}
 	return nil

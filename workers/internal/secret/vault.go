@@ -27,10 +27,10 @@ func fromVault(ctx context.Context, rest string) (string, error) {
 	path, field, _ := strings.Cut(rest, "#")
 	parts := strings.Split(path, "/")
 	if slices.ContainsFunc(parts, func(p string) bool { return strings.Trim(p, ".") == "" }) {
-		return "", fail(codeMissing, "write the path as in the API, without a slash at either end: secret/data/checkout#password")
+		return "", fail(codeMissing, "use the API path without leading or trailing slashes, such as secret/data/checkout#password")
 	}
 	if slices.Contains([]string{"auth", "sys", "identity", "cubbyhole"}, parts[0]) {
-		return "", fail(CodeNotAllowed, "this path is about the worker's own token and the server, not about secrets")
+		return "", fail(CodeNotAllowed, "this path is not allowed: it refers to the worker's token or the Vault server, not to a secret")
 	}
 	for i := range parts {
 		parts[i] = url.PathEscape(parts[i])
@@ -56,20 +56,20 @@ type vault struct {
 func newVault() (*vault, error) {
 	c := &vault{address: strings.TrimRight(os.Getenv("VAULT_ADDR"), "/"), namespace: os.Getenv("VAULT_NAMESPACE")}
 	if u, err := url.Parse(c.address); err != nil || u.Host == "" {
-		return nil, fail(CodeNotAllowed, "this worker knows no Vault; set VAULT_ADDR=https://HOST:8200 in the worker's environment")
+		return nil, fail(CodeNotAllowed, "Vault is not configured on this worker; set VAULT_ADDR=https://HOST:8200 in the worker's environment")
 	}
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	if path := os.Getenv("VAULT_CACERT"); path != "" {
 		text, err := os.ReadFile(path)
 		pool := x509.NewCertPool()
 		if err != nil || !pool.AppendCertsFromPEM(text) {
-			return nil, fail(codeMissing, "VAULT_CACERT names %s, which has no certificate that this worker can read", path)
+			return nil, fail(codeMissing, "cannot read a certificate from %s (VAULT_CACERT)", path)
 		}
 		transport.TLSClientConfig = &tls.Config{RootCAs: pool}
 	}
 	c.http = &http.Client{Transport: transport, CheckRedirect: func(next *http.Request, via []*http.Request) error {
 		if len(via) > 1 || via[0].URL.Scheme != next.URL.Scheme { // a standby redirects to the active server, and the token is sent there
-			return errors.New("redirected to another kind of address")
+			return errors.New("redirected more than once or to a different URL scheme")
 		}
 		return nil
 	}}
@@ -103,7 +103,7 @@ func (c *vault) do(ctx context.Context, method, path, token string, body any) (a
 	}
 	req, err := http.NewRequestWithContext(ctx, method, c.address+"/v1/"+path, bytes.NewReader(text))
 	if err != nil {
-		return a, fail(codeMissing, "VAULT_ADDR is no address")
+		return a, fail(codeMissing, "VAULT_ADDR is not a valid URL")
 	}
 	if body == nil {
 		req.Body, req.ContentLength = nil, 0
@@ -116,7 +116,7 @@ func (c *vault) do(ctx context.Context, method, path, token string, body any) (a
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return a, fail(codeUnavailable, "Vault does not answer: %v", err)
+		return a, fail(codeUnavailable, "cannot reach Vault: %v", err)
 	}
 	defer resp.Body.Close()
 	a.status = resp.StatusCode
@@ -127,7 +127,7 @@ func (c *vault) do(ctx context.Context, method, path, token string, body any) (a
 		json.Unmarshal(text, &a) // an error response; from a proxy it may not be JSON
 	}
 	if err != nil {
-		return a, fail(codeUnavailable, "Vault's answer cannot be read")
+		return a, fail(codeUnavailable, "cannot read Vault's response")
 	}
 	return a, nil
 }
@@ -160,22 +160,22 @@ func (a vaultResponse) statusError(path string) error {
 	v, versioned := a.version()
 	switch {
 	case a.status == http.StatusNotFound && versioned && (v.Deleted != "" || v.Destroyed):
-		return fail(codeMissing, "its version %d was deleted; store it again, or undelete it", v.Version)
+		return fail(codeMissing, "version %d of the secret was deleted; store it again, or undelete it", v.Version)
 	case a.status == http.StatusNotFound && slices.ContainsFunc(a.Warnings, func(w string) bool { return strings.Contains(w, "versioned") }):
 		mount, rest, _ := strings.Cut(path, "/")
-		return fail(codeMissing, "the engine has versions, so its path has data in it: vault:%s/data/%s", mount, rest)
+		return fail(codeMissing, "the secrets engine is versioned, so the path must include data: vault:%s/data/%s", mount, rest)
 	case a.status == http.StatusNotFound:
-		return fail(codeMissing, "Vault has nothing there, or does not show it to the worker's token")
+		return fail(codeMissing, "secret not found in Vault, or not visible to the worker's token")
 	case a.status == http.StatusForbidden:
-		return fail(codeDenied, "Vault refuses the worker's token: it has ended, or its policy does not let it read this path")
+		return fail(codeDenied, "Vault rejected the worker's token: it has expired, or its policy does not allow reading this path")
 	case a.status == http.StatusServiceUnavailable:
 		return fail(codeUnavailable, "Vault is sealed or in maintenance")
 	case a.status == http.StatusTooManyRequests:
-		return fail(codeUnavailable, "Vault gets too many requests")
+		return fail(codeUnavailable, "Vault is rate limiting requests")
 	case a.status == http.StatusPreconditionFailed, a.status >= 472:
-		return fail(codeUnavailable, "Vault answered %d; its log says why", a.status)
+		return fail(codeUnavailable, "Vault returned status %d; see its log for details", a.status)
 	case a.status != http.StatusOK:
-		return fail(codeMissing, "Vault answered %d; look at the path, VAULT_ADDR and VAULT_NAMESPACE", a.status)
+		return fail(codeMissing, "Vault returned status %d; check the path, VAULT_ADDR and VAULT_NAMESPACE", a.status)
 	}
 	return nil
 }
@@ -187,7 +187,7 @@ func (a vaultResponse) field(name string) (string, error) {
 	if _, versioned := a.version(); versioned && len(a.Data) == 2 && a.Data["data"] != nil {
 		fields = nil
 		if err := json.Unmarshal(a.Data["data"], &fields); err != nil {
-			return "", fail(codeUnavailable, "Vault's answer cannot be read")
+			return "", fail(codeUnavailable, "cannot read Vault's response")
 		}
 	}
 	if name == "" {
@@ -218,7 +218,7 @@ func (c *vault) token(ctx context.Context) (token string, fromRole bool, err err
 	path := cmp.Or(os.Getenv("VAULT_TOKEN_FILE"), filepath.Join(home, ".vault-token"))
 	text, err := os.ReadFile(path)
 	if token = strings.TrimSpace(string(text)); err != nil || token == "" {
-		return "", false, fail(CodeNotAllowed, "the worker has no token for Vault; set VAULT_TOKEN, VAULT_TOKEN_FILE, or VAULT_ROLE_ID and VAULT_SECRET_ID in its environment")
+		return "", false, fail(CodeNotAllowed, "the worker has no Vault token; set VAULT_TOKEN, VAULT_TOKEN_FILE, or VAULT_ROLE_ID and VAULT_SECRET_ID in its environment")
 	}
 	return token, false, nil
 }
@@ -246,9 +246,9 @@ func (l *tokenCache) get(ctx context.Context, c *vault, role string) (string, er
 	case err != nil:
 		return "", err
 	case a.status == http.StatusBadRequest || a.status == http.StatusForbidden:
-		return "", fail(codeDenied, "Vault refuses the worker's role; look at VAULT_ROLE_ID and VAULT_SECRET_ID, which may have ended")
+		return "", fail(codeDenied, "Vault rejected the worker's AppRole login; check VAULT_ROLE_ID and VAULT_SECRET_ID, which may have expired")
 	case a.status != http.StatusOK || a.Auth.Token == "":
-		return "", cmp.Or(a.statusError("auth/approle/login"), fail(codeUnavailable, "Vault gives the worker's role no token"))
+		return "", cmp.Or(a.statusError("auth/approle/login"), fail(codeUnavailable, "Vault returned no token for the worker's role"))
 	}
 	lease := time.Duration(a.Auth.Lease) * time.Second
 	if lease == 0 {

@@ -89,26 +89,26 @@ func TestVault(t *testing.T) {
 	wantValue(t, "vault:aws/creds/deploy", `{"access_key":"AKIA","secret_key":"hunter2"}`)
 	wantError(t, "vault:secret/data/checkout#password", "secret_missing", "no field password")
 	wantError(t, "vault:secret/data/checkout#none", "secret_missing", "no field none")
-	wantError(t, "vault:secret/data/gone#dsn", "secret_missing", "version 3 was deleted")
-	wantError(t, "vault:secret/data/destroyed#dsn", "secret_missing", "version 4 was deleted")
+	wantError(t, "vault:secret/data/gone#dsn", "secret_missing", "version 3 of the secret was deleted")
+	wantError(t, "vault:secret/data/destroyed#dsn", "secret_missing", "version 4 of the secret was deleted")
 	wantError(t, "vault:secret/checkout#dsn", "secret_missing", "vault:secret/data/checkout")
-	wantError(t, "vault:secret/data/other#dsn", "secret_missing", "nothing there")
-	wantError(t, "vault:html#dsn", "secret_unavailable", "cannot be read")
+	wantError(t, "vault:secret/data/other#dsn", "secret_missing", "not found in Vault")
+	wantError(t, "vault:html#dsn", "secret_unavailable", "cannot read Vault's response")
 	for _, path := range []string{"auth/token/lookup-self#id", "sys/mounts", "cubbyhole/x"} {
-		wantError(t, "vault:"+path, "secret_not_allowed", "own token")
+		wantError(t, "vault:"+path, "secret_not_allowed", "refers to the worker's token")
 	}
 	for _, path := range []string{"", "/secret/data/x", "secret/../auth/token/lookup-self#id", "secret/data/"} {
-		wantError(t, "vault:"+path, "secret_missing", "as in the API")
+		wantError(t, "vault:"+path, "secret_missing", "use the API path")
 	}
 	for status, want := range map[int32][2]string{
-		403: {"secret_denied", "token"}, 412: {"secret_unavailable", "412"}, 429: {"secret_unavailable", "too many"},
+		403: {"secret_denied", "token"}, 412: {"secret_unavailable", "412"}, 429: {"secret_unavailable", "rate limiting"},
 		500: {"secret_unavailable", "500"}, 503: {"secret_unavailable", "sealed"}, 400: {"secret_missing", "VAULT_NAMESPACE"},
 	} {
 		v.status.Store(status)
 		wantError(t, "vault:secret/data/checkout#dsn", want[0], want[1])
 	}
 	v.Close()
-	wantError(t, "vault:secret/data/checkout#dsn", "secret_unavailable", "does not answer")
+	wantError(t, "vault:secret/data/checkout#dsn", "secret_unavailable", "cannot reach Vault")
 	t.Setenv("VAULT_ADDR", "")
 	wantError(t, "vault:secret/data/checkout#dsn", "secret_not_allowed", "VAULT_ADDR=")
 }
@@ -122,7 +122,7 @@ func TestTokensForVault(t *testing.T) {
 	t.Setenv("VAULT_TOKEN_FILE", file)
 	wantValue(t, "vault:kv/checkout#dsn", value)
 	v.token.Store("another") // the old token has expired
-	wantError(t, "vault:kv/checkout#dsn", "secret_denied", "has ended")
+	wantError(t, "vault:kv/checkout#dsn", "secret_denied", "has expired")
 	write(t, file, "another\n") // an agent renews it
 	wantValue(t, "vault:kv/checkout#dsn", value)
 
