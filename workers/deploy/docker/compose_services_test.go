@@ -58,7 +58,7 @@ func TestCompose_NamedArtifacts(t *testing.T) {
 	requireSuccess(t, run(r))
 	requireSuccess(t, settle(r))
 	wantWorker(v2)
-	if info, ok := d.queryStatus(t.Context(), d.trackedEnvironments()[0]); !ok || info.Artifact != v1 || info.Named("web") != v1 || info.Named("worker") != v2 || info.Healthy != 2 {
+	if info, ok := d.queryStatus(t.Context(), d.drift.Environments()[0]); !ok || info.Artifact != v1 || info.Named("web") != v1 || info.Named("worker") != v2 || info.Healthy != 2 {
 		t.Errorf("%+v", info)
 	}
 

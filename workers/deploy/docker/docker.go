@@ -16,7 +16,6 @@ package docker
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
@@ -36,13 +35,15 @@ type Options struct {
 type Driver struct {
 	opt    Options
 	engine driver.Engine
-
-	mu   sync.Mutex
-	seen []events.TargetInfo
+	drift  *driver.DriftWatcher[trackedEnvironment]
 }
 
 // New returns a Driver. Deployments wait until Greet is called.
-func New(opt Options) *Driver { return &Driver{opt: opt} }
+func New(opt Options) *Driver {
+	d := &Driver{opt: opt}
+	d.drift = d.newDriftWatcher()
+	return d
+}
 
 var _ deploy.Watcher = (*Driver)(nil)
 

@@ -105,7 +105,7 @@ func TestCompose_LeavesKeptArtifactsUntouched(t *testing.T) {
 	if worker().ID != fixed.ID {
 		t.Fatal("a restart with the settings of web recreated the worker")
 	}
-	if info, ok := d.queryStatus(t.Context(), d.trackedEnvironments()[0]); !ok || info.Named("worker") == v1 {
+	if info, ok := d.queryStatus(t.Context(), d.drift.Environments()[0]); !ok || info.Named("worker") == v1 {
 		t.Errorf("drift is not reported: %+v", info)
 	}
 

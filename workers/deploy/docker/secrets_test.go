@@ -79,7 +79,7 @@ func TestSecrets_NeverWrittenToDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "the application is there when a worker has given the secret", func() bool {
-		d.queryStatus(t.Context(), d.trackedEnvironments()[0])
+		d.queryStatus(t.Context(), d.drift.Environments()[0])
 		return httpGetBody(url) == second
 	})
 }

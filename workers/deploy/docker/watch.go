@@ -3,15 +3,11 @@ package docker
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/deploy"
-	"github.com/penstock-cd/penstock/workers/internal/files"
+	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
 )
 
@@ -25,8 +21,15 @@ type trackedEnvironment struct {
 	Compose      string            `json:"compose,omitempty"` // the Compose file, for a stack
 }
 
-func (d *Driver) trackingFile(environment string) string {
-	return filepath.Join(d.opt.Dir, events.Token(environment)+".json")
+// newDriftWatcher returns the watcher for the installation's tracked environments.
+func (d *Driver) newDriftWatcher() *driver.DriftWatcher[trackedEnvironment] {
+	return &driver.DriftWatcher[trackedEnvironment]{
+		Dir:          func() string { return d.opt.Dir },
+		Include:      func(e trackedEnvironment) bool { return e.Installation == d.engine.Info().Installation },
+		Query:        d.queryStatus,
+		ScanInterval: 20 * time.Second,
+		QueryTimeout: 15 * time.Second, // for all hosts of an environment
+	}
 }
 
 // track records an environment's hosts, or forgets an environment that is now empty.
@@ -35,60 +38,16 @@ func (d *Driver) track(r deploy.Request, c config, result events.Result) error {
 		return nil
 	}
 	if result.Outputs["artifact"] == "" {
-		if err := os.Remove(d.trackingFile(r.Environment)); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
+		return d.drift.Forget(r.Environment)
 	}
-	text, err := json.Marshal(trackedEnvironment{d.engine.Info().Installation, r.Environment, c.hostNames(), r.Secrets, c.Compose})
-	return errors.Join(err, os.MkdirAll(d.opt.Dir, 0o700), os.WriteFile(d.trackingFile(r.Environment), text, 0o600))
+	return d.drift.Track(r.Environment, trackedEnvironment{d.engine.Info().Installation, r.Environment, c.hostNames(), r.Secrets, c.Compose})
 }
-
-// trackedEnvironments returns the installation's environments that this worker has
-// recorded.
-func (d *Driver) trackedEnvironments() []trackedEnvironment {
-	var list []trackedEnvironment
-	for _, path := range files.Glob(d.opt.Dir, "*.json") {
-		var p trackedEnvironment
-		text, err := os.ReadFile(path)
-		if err == nil && json.Unmarshal(text, &p) == nil && p.Installation == d.engine.Info().Installation {
-			list = append(list, p)
-		}
-	}
-	return list
-}
-
-const (
-	watchInterval = 20 * time.Second
-	statusTimeout = 15 * time.Second // for all hosts of an environment
-)
 
 // Guard periodically checks what is running, for Targets, until ctx is done.
-func (d *Driver) Guard(ctx context.Context) {
-	every := time.NewTicker(watchInterval)
-	defer every.Stop()
-	for {
-		var seen []events.TargetInfo
-		for _, p := range d.trackedEnvironments() {
-			if t, ok := d.queryStatus(ctx, p); ok {
-				seen = append(seen, t)
-			}
-		}
-		d.mu.Lock()
-		d.seen = seen
-		d.mu.Unlock()
-		select {
-		case <-every.C:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
+func (d *Driver) Guard(ctx context.Context) { d.drift.Run(ctx) }
 
 // queryStatus sums the status of an environment over its hosts.
 func (d *Driver) queryStatus(ctx context.Context, p trackedEnvironment) (all events.TargetInfo, ok bool) {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
 	f := d.newHostGroup(p.Environment, config{Hosts: p.Hosts, Compose: p.Compose}, true)
 	defer f.close()
 	for _, m := range f {
@@ -112,11 +71,7 @@ func (d *Driver) queryStatus(ctx context.Context, p trackedEnvironment) (all eve
 
 // Targets returns what is running in the environments that this worker has deployed
 // to.
-func (d *Driver) Targets() []events.TargetInfo {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.seen
-}
+func (d *Driver) Targets() []events.TargetInfo { return d.drift.Targets() }
 
 // outputPollInterval is how often hosts are polled for new logs.
 const outputPollInterval = time.Second
@@ -125,7 +80,7 @@ const outputPollInterval = time.Second
 // those after a cursor, waiting up to q.Wait for them. It returns false if this
 // worker does not know the environment.
 func (d *Driver) Output(ctx context.Context, q events.ReadDeployed) (events.DeployedOutput, bool) {
-	for _, p := range d.trackedEnvironments() {
+	for _, p := range d.drift.Environments() {
 		if p.Environment != q.Environment {
 			continue
 		}

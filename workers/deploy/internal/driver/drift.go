@@ -4,27 +4,37 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
 	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/workers"
-	"github.com/penstock-cd/penstock/workers/deploy"
 	"github.com/penstock-cd/penstock/workers/internal/files"
-	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
-// driftWatcher periodically checks the environments that a worker has deployed to. Each
-// is stored in a file so that it survives a worker restart.
-type driftWatcher struct {
-	engine *Engine // the engine that the worker works for
-	root   string
-	query  func(ctx context.Context, r deploy.Request) (events.TargetInfo, error) // r has a synthetic job
+// DriftWatcher periodically checks what is running in the environments that a worker has
+// deployed to. Each environment is stored as a T in a JSON file, so that it survives a
+// worker restart.
+type DriftWatcher[T any] struct {
+	// Dir returns the directory of the files.
+	Dir func() string
+	// Include selects the stored environments to use. If it is nil, all are used.
+	Include func(T) bool
+	// Query returns what is running in an environment, or false if that is unknown.
+	Query func(context.Context, T) (events.TargetInfo, bool)
+
+	ScanInterval time.Duration // between scans of Dir
+	QueryTimeout time.Duration
+
+	// Adaptive is for expensive queries. It keeps an environment's result until the next
+	// deployment, or for a time that grows with the duration of the query, and eventually
+	// forgets an environment whose queries keep failing. Without it, each scan queries
+	// every environment and then replaces all results.
+	Adaptive bool
 
 	mu   sync.Mutex
 	seen map[string]*observation // by file
@@ -34,133 +44,147 @@ type driftWatcher struct {
 type observation struct {
 	info events.TargetInfo
 	ok   bool
-	next time.Time // when the next check is due
+	next time.Time // when the next adaptive check is due
 }
 
-// dir returns the directory of the installation's files.
-func (l *driftWatcher) dir() string {
-	return filepath.Join(l.root, events.Token(l.engine.Info().Installation))
+// The schedule of an adaptive DriftWatcher.
+const (
+	minCheckInterval    = 2 * time.Minute
+	maxCheckInterval    = time.Hour
+	checkIntervalFactor = 50 // the interval, as a multiple of the duration of the last check
+	forgetAfter         = 30 * 24 * time.Hour
+)
+
+// Track stores an environment after a deployment.
+func (w *DriftWatcher[T]) Track(environment string, stored T) error {
+	return w.updateFile(environment, func(path string) error {
+		text, err := json.Marshal(stored)
+		return errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, text, 0o600))
+	})
 }
 
-// track records a successful deployment, or forgets an environment that is now empty. A
-// task with secret inputs is not recorded, to keep them off the disk.
-func (l *driftWatcher) track(r deploy.Request, result events.Result) error {
-	if l.root == "" || result.Outcome != events.Succeeded {
-		return nil
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	path := filepath.Join(l.dir(), events.Token(r.Environment)+".json")
-	delete(l.seen, path)
-	if r.Artifact == "" || r.Job.Masked {
+// Forget stops watching an environment.
+func (w *DriftWatcher[T]) Forget(environment string) error {
+	return w.updateFile(environment, func(path string) error {
 		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		return nil
-	}
-	text, err := json.Marshal(r)
-	return errors.Join(err, os.MkdirAll(l.dir(), 0o700), os.WriteFile(path, text, 0o600))
+	})
 }
 
-// An environment whose check is slow is checked less often. One whose checks keep
-// failing is eventually forgotten.
-const (
-	scanInterval        = 10 * time.Second
-	minCheckInterval    = 2 * time.Minute
-	maxCheckInterval    = time.Hour
-	checkIntervalFactor = 50 // the interval, as a multiple of the duration of the last check
-	checkTimeout        = time.Minute
-	forgetAfter         = 30 * 24 * time.Hour
-)
-
-// run checks the environments until ctx is done.
-func (l *driftWatcher) run(ctx context.Context) {
-	select {
-	case <-l.engine.greetedChan():
-	case <-ctx.Done():
-		return
+// updateFile calls update with the path of an environment's file, and discards the
+// environment's result if the watcher is adaptive.
+func (w *DriftWatcher[T]) updateFile(environment string, update func(path string) error) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	path := filepath.Join(w.Dir(), events.Token(environment)+".json")
+	if w.Adaptive {
+		delete(w.seen, path)
 	}
-	every := time.NewTicker(scanInterval)
-	defer every.Stop()
+	return update(path)
+}
+
+// Environments returns the stored environments, sorted by file name.
+func (w *DriftWatcher[T]) Environments() (list []T) {
+	for _, path := range w.listFiles() {
+		if stored, ok := w.readFile(path); ok {
+			list = append(list, stored)
+		}
+	}
+	return list
+}
+
+func (w *DriftWatcher[T]) listFiles() []string { return files.Glob(w.Dir(), "*.json") }
+
+// readFile returns the environment in a file, or false if it is unreadable or excluded.
+func (w *DriftWatcher[T]) readFile(path string) (stored T, ok bool) {
+	text, err := os.ReadFile(path)
+	if err != nil || json.Unmarshal(text, &stored) != nil {
+		return stored, false
+	}
+	return stored, w.Include == nil || w.Include(stored)
+}
+
+// Run checks the environments until ctx is done.
+func (w *DriftWatcher[T]) Run(ctx context.Context) {
+	ticker := time.NewTicker(w.ScanInterval)
+	defer ticker.Stop()
 	for {
-		for _, path := range files.Glob(l.dir(), "*.json") {
-			l.checkIfDue(ctx, path)
+		if w.Adaptive {
+			for _, path := range w.listFiles() {
+				w.checkIfDue(ctx, path)
+			}
+		} else {
+			w.checkAll(ctx)
 		}
 		select {
-		case <-every.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-func (l *driftWatcher) checkIfDue(ctx context.Context, path string) {
-	l.mu.Lock()
-	old := l.seen[path]
-	l.mu.Unlock()
+// checkAll queries every environment and then replaces all results.
+func (w *DriftWatcher[T]) checkAll(ctx context.Context) {
+	seen := map[string]*observation{}
+	for _, path := range w.listFiles() {
+		if stored, ok := w.readFile(path); ok {
+			seen[path] = w.queryWithTimeout(ctx, stored)
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.seen = seen
+}
+
+// checkIfDue queries the environment in a file, unless its last result is recent enough.
+func (w *DriftWatcher[T]) checkIfDue(ctx context.Context, path string) {
+	w.mu.Lock()
+	old := w.seen[path]
+	w.mu.Unlock()
 	if old != nil && time.Now().Before(old.next) {
 		return
 	}
-	var r deploy.Request
-	text, err := os.ReadFile(path)
-	if err != nil || json.Unmarshal(text, &r) != nil {
+	stored, ok := w.readFile(path)
+	if !ok {
 		return
 	}
 	began := time.Now()
-	info, err := l.queryWithJob(ctx, r)
+	now := w.queryWithTimeout(ctx, stored)
 	if ctx.Err() != nil {
 		return
 	}
-	now := &observation{info: info, ok: err == nil, next: time.Now().Add(min(max(checkIntervalFactor*time.Since(began), minCheckInterval), maxCheckInterval))}
+	now.next = time.Now().Add(min(max(checkIntervalFactor*time.Since(began), minCheckInterval), maxCheckInterval))
 	if file, gone := os.Stat(path); now.ok {
 		_ = os.Chtimes(path, time.Time{}, time.Now()) // postpones forgetting it
 	} else if gone == nil && time.Since(file.ModTime()) > forgetAfter {
 		_ = os.Remove(path)
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.seen[path] == old { // nothing was deployed meanwhile
-		l.seen[path] = now
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.seen == nil {
+		w.seen = map[string]*observation{}
+	}
+	if w.seen[path] == old { // nothing was deployed meanwhile
+		w.seen[path] = now
 	}
 }
 
-// queryWithJob queries the driver with a synthetic job like that of a task.
-func (l *driftWatcher) queryWithJob(ctx context.Context, r deploy.Request) (events.TargetInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+func (w *DriftWatcher[T]) queryWithTimeout(ctx context.Context, stored T) *observation {
+	ctx, cancel := context.WithTimeout(ctx, w.QueryTimeout)
 	defer cancel()
-	dir, err := os.MkdirTemp("", "penstock-look-")
-	if err != nil {
-		return events.TargetInfo{}, err
-	}
-	defer os.RemoveAll(dir)
-	r.Job = &workers.Job{Dir: filepath.Join(dir, "work"), Stdout: io.Discard, Stderr: io.Discard, Note: io.Discard, Progress: func(string) {},
-		Task: events.Task{ID: r.Attempt, Run: r.Run, Kind: deploy.Kind, Fence: r.Fence, Mode: events.ModeStatus, Issued: time.Now(),
-			Environment: &events.TaskEnvironment{Name: r.Environment, Config: r.Config, Secrets: r.Secrets, Target: r.Target}}}
-	secrets := filepath.Join(dir, "secrets")
-	err = errors.Join(os.Mkdir(r.Job.Dir, 0o700), os.Mkdir(secrets, 0o700))
-	if err == nil {
-		r.Values, err = r.Job.Secrets(ctx)
-	}
-	if err == nil && len(r.Values) > 0 {
-		env := map[string]string{"PENSTOCK_SECRETS": secrets}
-		maps.Copy(env, r.With.Env)
-		r.With.Env = env
-		err = secret.WriteFiles(secrets, r.Values, 0o600)
-	}
-	if err != nil {
-		return events.TargetInfo{}, err
-	}
-	info, err := l.query(ctx, r)
-	info.Environment, info.Run = r.Environment, r.Run
-	return info, err
+	info, ok := w.Query(ctx, stored)
+	return &observation{info: info, ok: ok}
 }
 
-// targets returns what is running in each environment whose last check succeeded.
-func (l *driftWatcher) targets() (list []events.TargetInfo) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for path, s := range l.seen {
-		if s.ok && filepath.Dir(path) == l.dir() {
+// Targets returns what is running in each environment whose last check succeeded.
+func (w *DriftWatcher[T]) Targets() (list []events.TargetInfo) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, path := range slices.Sorted(maps.Keys(w.seen)) {
+		if s := w.seen[path]; s.ok && filepath.Dir(path) == filepath.Clean(w.Dir()) {
 			list = append(list, s.info)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // task opens its environment and reads the state that earlier tasks left.
 type Frame struct {
 	engine *Engine
-	drift  *driftWatcher
+	drift  *DriftWatcher[deploy.Request]
 	target Target
 }
 
@@ -53,7 +53,7 @@ type Environment interface {
 // New returns the Frame for a target. It deploys nothing until Greet is called.
 func New(target Target) Frame {
 	f := Frame{engine: &Engine{}, target: target}
-	f.drift = &driftWatcher{engine: f.engine, root: target.Dir, query: f.queryRunning, seen: map[string]*observation{}}
+	f.drift = newRequestWatcher(f.engine, target.Dir, f.queryRunning)
 	return f
 }
 
@@ -64,10 +64,16 @@ var _ deploy.Driver = (*Frame)(nil)
 func (f *Frame) Greet(info events.ServerInfo) { f.engine.Greet(info) }
 
 // Guard periodically checks what is running, for Targets, until ctx is done.
-func (f *Frame) Guard(ctx context.Context) { f.drift.run(ctx) }
+func (f *Frame) Guard(ctx context.Context) {
+	select {
+	case <-f.engine.greetedChan():
+		f.drift.Run(ctx)
+	case <-ctx.Done():
+	}
+}
 
 // Targets returns what is running in the environments that this worker has deployed to.
-func (f *Frame) Targets() []events.TargetInfo { return f.drift.targets() }
+func (f *Frame) Targets() []events.TargetInfo { return f.drift.Targets() }
 
 func (f *Frame) open(ctx context.Context, t Task) (e Environment, err error) {
 	if t.Engine, err = f.engine.Await(ctx); err != nil {
@@ -114,10 +120,10 @@ func (f *Frame) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter
 
 // trackEnvironment registers the environment for drift checks and returns result.
 func (f *Frame) trackEnvironment(r deploy.Request, result events.Result, to deploy.Reporter) events.Result {
-	if f.target.Tells != nil && !f.target.Tells(r) {
+	if f.target.Dir == "" || result.Outcome != events.Succeeded || f.target.Tells != nil && !f.target.Tells(r) {
 		return result
 	}
-	if err := f.drift.track(r, result); err != nil {
+	if err := trackRequest(f.drift, r); err != nil {
 		to.Note("this worker cannot monitor the environment for drift: " + err.Error())
 	}
 	return result
