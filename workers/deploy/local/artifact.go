@@ -38,23 +38,20 @@ func fetchArtifact(ctx context.Context, dir, digest string, from workers.Artifac
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".part-*")
+	err := files.WriteAtomic(path, 0o700, func(w io.Writer) error {
+		h := sha256.New()
+		if err := from.Get(ctx, digest, io.MultiWriter(w, h)); err != nil {
+			return err
+		}
+		if "sha256:"+hex.EncodeToString(h.Sum(nil)) != digest {
+			return errors.New("the content does not match the digest")
+		}
+		return nil
+	})
 	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name()) // a no-op after the rename
-	h := sha256.New()
-	err = from.Get(ctx, digest, io.MultiWriter(f, h))
-	if err == nil && "sha256:"+hex.EncodeToString(h.Sum(nil)) != digest {
-		err = errors.New("the content does not match the digest")
-	}
-	if err := errors.Join(err, f.Chmod(0o700), f.Sync(), f.Close()); err != nil {
 		return fmt.Errorf("artifact %s: %w", digest, err)
 	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	return files.SyncDir(filepath.Dir(path))
+	return nil
 }
 
 // verifyArtifact returns an error unless the artifact exists and matches its digest.
