@@ -7,6 +7,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // keepAlive sends heartbeats and acts on their verdicts until ctx ends, which
@@ -70,8 +71,6 @@ func (a *attempt) sendHeartbeat(ctx context.Context, deadline time.Time, timeout
 func (a *attempt) setProgress(line string) {
 	const maxLen = 200 // bytes
 	line = strings.ToValidUTF8(strings.Join(strings.Fields(a.blanker.Load().Text(line)), " "), "\uFFFD")
-	if len(line) > maxLen {
-		line = strings.ToValidUTF8(line[:maxLen], "") + "…"
-	}
+	line = strutil.Truncate(line, maxLen, "…")
 	a.progress.Store(&line)
 }

@@ -10,11 +10,11 @@ import (
 	"os"
 	"runtime"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // Options configures a Worker.
@@ -128,8 +128,5 @@ func New(o Options) (*Worker, error) {
 // processes with the same name and across restarts.
 func newWorkerID(name string) string {
 	const maxLen = 150 // bytes; the engine accepts IDs of up to 200
-	if len(name) > maxLen {
-		name = strings.ToValidUTF8(name[:maxLen], "")
-	}
-	return fmt.Sprintf("%s-%d-%08x", name, os.Getpid(), rand.Uint32())
+	return fmt.Sprintf("%s-%d-%08x", strutil.Truncate(name, maxLen, ""), os.Getpid(), rand.Uint32())
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // Size limits for a result. Results are stored in records, which must stay
@@ -87,9 +88,5 @@ func sizeOf(m map[string]any) (int, error) {
 // truncateMessage returns s as valid UTF-8, cut to maxMessage bytes plus an
 // ellipsis.
 func truncateMessage(s string) string {
-	s = strings.ToValidUTF8(s, "\uFFFD")
-	if len(s) <= maxMessage {
-		return s
-	}
-	return strings.ToValidUTF8(s[:maxMessage], "") + " …"
+	return strutil.Truncate(strings.ToValidUTF8(s, "\uFFFD"), maxMessage, " …")
 }

@@ -33,6 +33,7 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/internal/kind"
 	"github.com/penstock-cd/penstock/workers/internal/secret"
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
@@ -163,11 +164,7 @@ func parseResult(out *limitedBuffer) (result events.Result, hasOutcome bool, pro
 
 func excerpt(text []byte) string {
 	const maxLen = 80
-	s := strings.ToValidUTF8(string(text[:min(len(text), maxLen)]), "?")
-	if len(text) > maxLen {
-		s += "…"
-	}
-	return fmt.Sprintf("%q", s)
+	return fmt.Sprintf("%q", strings.ToValidUTF8(strutil.Truncate(string(text), maxLen, "…"), "?"))
 }
 
 // limitedBuffer stores up to maxResult bytes.

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"os/exec"
-	"slices"
 	"strconv"
 	"strings"
 	"unicode"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // Limits on the reported list of new commits.
@@ -99,14 +99,14 @@ func (g *git) addHistoryCommits(ctx context.Context, h *events.CommitHistory, co
 
 // oneLine replaces control characters in a subject and truncates it.
 func oneLine(s string) string {
-	r := []rune(strings.TrimSpace(strings.Map(func(r rune) rune {
+	s = strings.TrimSpace(strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return ' '
 		}
 		return r
-	}, strings.ToValidUTF8(s, "?"))))
-	if len(r) > maxSubject {
-		r = append(slices.Clone(r[:maxSubject-1]), '…')
+	}, strings.ToValidUTF8(s, "?")))
+	if runes := []rune(s); len(runes) > maxSubject {
+		return strutil.Truncate(s, len(string(runes[:maxSubject-1])), "…")
 	}
-	return string(r)
+	return s
 }

@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // redactor removes every part of a URL from a string.
@@ -79,8 +81,5 @@ func (r *redactor) clean(text string) string {
 	for strings.Contains(text, redacted+redacted) {
 		text = strings.ReplaceAll(text, redacted+redacted, redacted)
 	}
-	if len(text) > 300 {
-		text = strings.ToValidUTF8(text[:300], "") + "…"
-	}
-	return text
+	return strutil.Truncate(text, 300, "…")
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/workers/internal/kind"
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // prometheus runs an instant query against a Prometheus-compatible server.
@@ -149,8 +150,5 @@ func parseInstantResult(form string, result json.RawMessage) (float64, error) {
 
 func formatLabels(m map[string]string) string {
 	text, _ := json.Marshal(m) // strings always encode
-	if len(text) > maxQuoted {
-		return string(text[:maxQuoted]) + "…"
-	}
-	return string(text)
+	return strutil.Truncate(string(text), maxQuoted, "…")
 }

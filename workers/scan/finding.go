@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
@@ -150,8 +151,5 @@ func sanitizeLine(text string) string {
 		}
 		return r
 	}, proc.Plain(strings.ToValidUTF8(text, "\ufffd")))), " ")
-	if len(text) > 300 {
-		text = strings.ToValidUTF8(text[:300], "") + "…"
-	}
-	return text
+	return strutil.Truncate(text, 300, "…")
 }

@@ -1,6 +1,10 @@
 package test
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
+)
 
 // maxNames limits the test names in a result, which is stored forever.
 const maxNames = 100
@@ -16,7 +20,7 @@ func (r *report) fail(name string) {
 	r.failed++
 	if len(r.failures) < maxNames {
 		const maxLength = 300
-		r.failures = append(r.failures, strings.ToValidUTF8(name[:min(len(name), maxLength)], ""))
+		r.failures = append(r.failures, strings.ToValidUTF8(strutil.Truncate(name, maxLength, ""), ""))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/deploy"
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // Labels and annotations of deployed objects.
@@ -29,7 +30,7 @@ var invalidLabelChars = regexp.MustCompile(`[^A-Za-z0-9_.-]+`)
 // labelValue converts text to a valid label value.
 func labelValue(text string) string {
 	text = invalidLabelChars.ReplaceAllString(text, "-")
-	return strings.Trim(text[:min(len(text), 63)], "-_.")
+	return strings.Trim(strutil.Truncate(text, 63, ""), "-_.")
 }
 
 // setOwnership annotates an object with its owning environment, and the run and

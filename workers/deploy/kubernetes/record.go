@@ -21,6 +21,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/deploy"
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // releaseState is an environment's live release, and an optional canary (Beside)
@@ -67,7 +68,7 @@ var invalidNameChars = regexp.MustCompile(`[^a-z0-9]+`)
 // environment.
 func objectNamePrefix(environment string) string {
 	name := strings.Trim(invalidNameChars.ReplaceAllString(strings.ToLower(environment), "-"), "-")
-	return "penstock-" + name[:min(len(name), 100)]
+	return "penstock-" + strutil.Truncate(name, 100, "")
 }
 
 func (s envScope) recordKey(namespace string) objectKey {

@@ -14,6 +14,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 	"github.com/penstock-cd/penstock/workers/deploy/internal/host"
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // A live instance that exits is restarted with exponential backoff.
@@ -276,7 +277,8 @@ func lastLines(text string, n int) string {
 	lines := strings.Split(strings.TrimSpace(text), "\n")
 	last := strings.Join(lines[max(0, len(lines)-n):], " | ")
 	if len(last) > 500 {
-		last = "…" + strings.ToValidUTF8(last[len(last)-500:], "")
+		dropped := strutil.Truncate(last, len(last)-500, "")
+		last = "…" + strings.ToValidUTF8(last[len(dropped):], "")
 	}
 	return last
 }

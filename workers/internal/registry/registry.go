@@ -21,6 +21,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/internal/files"
+	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // Error codes.
@@ -131,7 +132,7 @@ func Failed(r Reference, err error) error {
 func errorSummary(e *transport.Error) string {
 	for _, d := range e.Errors {
 		if text := strings.Join(strings.Fields(d.Message), " "); text != "" {
-			return text[:min(len(text), 200)]
+			return strutil.Truncate(text, 200, "")
 		}
 	}
 	return fmt.Sprintf("status %d", e.StatusCode)
