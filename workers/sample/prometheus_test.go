@@ -75,7 +75,7 @@ func TestARealPrometheusTellsVersionsApart(t *testing.T) {
 	}
 	checkResult(t, r, 0.25, 0.05, "")
 	checkResult(t, takeSample(t, Options{}, "prometheus", `http_requests_total`, config), 0, nil, "sum(…)")
-	checkResult(t, takeSample(t, Options{}, "prometheus", `http_requests_total{commit="none"}`, config), 0, nil, "no data")
+	checkResult(t, takeSample(t, Options{}, "prometheus", `http_requests_total{commit="none"}`, config), 0, nil, "no Prometheus series matches")
 	checkResult(t, takeSample(t, Options{}, "prometheus", `sum(`, config), 0, nil, "rejected the query")
 	checkResult(t, takeSample(t, Options{}, "prometheus", `http_requests_total[5m]`, config), 0, nil, "rate(…)")
 	checkResult(t, takeSample(t, Options{}, "prometheus", `vector(0) / 0`, config), 0, nil, "nothing to count")

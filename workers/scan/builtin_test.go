@@ -185,7 +185,7 @@ func TestBuiltin_FailsOnNonGoArtifact(t *testing.T) {
 
 func TestBuiltin_FailsOnInvalidDatabase(t *testing.T) {
 	dir, commit := repository(t, map[string]string{"go.mod": "module a.example/m\n", "db/x.json": `{"id":`, "none/readme.txt": "", "noid/x.json": `{"a":1}`})
-	for path, word := range map[string]string{"db": "x.json", "none": "no .json", "noid": "no id", "missing": "not found in the checkout", "../..": "out of the checkout", "/does/not/exist": "no such file"} {
+	for path, word := range map[string]string{"db": "x.json", "none": "no .json", "noid": "id is missing", "missing": "not found in the checkout", "../..": "outside the checkout", "/does/not/exist": "no such file"} {
 		r, _ := runScan(t, scan.Options{}, map[string]any{"repository": dir, "commit": commit, "database": path})
 		wantFailure(t, r, "database_unreadable", word)
 	}

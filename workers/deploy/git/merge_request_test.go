@@ -171,11 +171,11 @@ func TestMergeRequest_InvalidProviderIsReported(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a forge without the repository was asked") }))
 	defer other.Close()
 	for want, change := range map[string]func(m map[string]any){
-		"Git provider of 127.0.0.1":       func(m map[string]any) { delete(m, "forge") },
-		"env:NAME or file:PATH":           func(m map[string]any) { m["token"] = "ghp_1" },
-		"env:NO_TOKEN":                    func(m map[string]any) { m["token"] = "env:NO_TOKEN" },
-		"the repository is not hosted at": func(m map[string]any) { m["url"] = other.URL },
-		"undo: \"later\" is not \"push\"": func(m map[string]any) { m["undo"] = "later" },
+		"Git provider of 127.0.0.1":                   func(m map[string]any) { delete(m, "forge") },
+		"env:NAME or file:PATH":                       func(m map[string]any) { m["token"] = "ghp_1" },
+		"env:NO_TOKEN":                                func(m map[string]any) { m["token"] = "env:NO_TOKEN" },
+		"the repository is not hosted at":             func(m map[string]any) { m["url"] = other.URL },
+		"undo: invalid value \"later\"; use \"push\"": func(m map[string]any) { m["undo"] = "later" },
 		"401 Unauthorized; the token needs write access": func(m map[string]any) {
 			f.fail = func(w http.ResponseWriter, _ *http.Request) bool { w.WriteHeader(http.StatusUnauthorized); return true }
 		},
