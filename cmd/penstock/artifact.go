@@ -53,7 +53,7 @@ RUN -o json shows them in full.`,
 	return cmd
 }
 
-// downloadArtifact writes an downloadArtifact to path, or to stdout if path is empty. It
+// downloadArtifact writes an artifact to path, or to stdout if path is empty. It
 // removes the file if the content does not match the digest.
 func (a *app) downloadArtifact(cmd *cobra.Command, digest, path string) error {
 	if err := a.connect(cmd.Context()); err != nil { // connect before truncating the file

@@ -38,7 +38,7 @@ effects. -o json prints the records as stored, with their hashes.`,
 	}
 }
 
-// fetchRecords returns all fetchRecords of a run, following pagination.
+// fetchRecords returns all records of a run, following pagination.
 func (a *app) fetchRecords(ctx context.Context, run string) (all events.Records, err error) {
 	for q := (events.GetRun{Run: run}); ; {
 		var page events.Records

@@ -302,7 +302,7 @@ func openLocalBenchTarget(_ context.Context, dir string) (t traffic.Target, clea
 	}}, func() error { return local.Down(context.Background(), driver.Dir("bench")) }, nil
 }
 
-// scriptArtifacts is an in-memory artifact store of shell scriptArtifacts, keyed by digest.
+// scriptArtifacts is an in-memory artifact store of shell scripts, keyed by digest.
 type scriptArtifacts map[string]string
 
 func (s scriptArtifacts) add(text string) string {

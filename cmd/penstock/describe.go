@@ -180,7 +180,7 @@ func describeNonTaskEvent(e *events.Event, h *events.Happening) string {
 	return joinWords(e.Source, e.Subject)
 }
 
-// eventStatus returns the status eventStatus that determines an event's color.
+// eventStatus returns the status word that determines an event's color.
 func eventStatus(e *events.Event, h *events.Happening) string {
 	switch e.Type {
 	case events.RunHeld, events.RunPaused, events.ApprovalRequested, events.TaskRetrying, events.EnvironmentQueued, events.EnvironmentClosed, events.KeyQueued, events.ClockStepped,

@@ -192,7 +192,7 @@ func (a *app) diffEnvironments(ctx context.Context, names []string) error {
 	return a.printEnvironmentDiff(names, append(a.diffLiveVersions(live), compare.Environments(catalog, catalog.Environments[names[0]], catalog.Environments[names[1]])...))
 }
 
-// diffLiveVersions returns the differences between the diffLiveVersions deployed in two
+// diffLiveVersions returns the differences between the versions deployed in two
 // environments, or nil if they run the same artifact.
 func (a *app) diffLiveVersions(live [2]events.EnvironmentView) []compare.Difference {
 	if events.ArtifactDigest(live[0].Artifact) == events.ArtifactDigest(live[1].Artifact) {

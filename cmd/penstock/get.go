@@ -85,7 +85,7 @@ func formatOrigin(o *events.Origin) string {
 	return text
 }
 
-// shortCommit abbreviates a shortCommit hash to 12 characters.
+// shortCommit abbreviates a commit hash to 12 characters.
 func shortCommit(hash string) string { return hash[:min(len(hash), 12)] }
 
 func sliceIfSet(s string) []string {

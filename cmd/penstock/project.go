@@ -157,7 +157,7 @@ func (f dirReader) glob(pattern string) []string {
 	return names
 }
 
-// firstExisting returns the firstExisting of names that exists, or "".
+// firstExisting returns the first of names that exists, or "".
 func (f dirReader) firstExisting(names ...string) string {
 	for _, name := range names {
 		if f.exists(name) {
@@ -260,7 +260,7 @@ func isMainPackage(dir string) bool {
 	})
 }
 
-// detectRepository fills in the Git detectRepository that contains dir. If there is none,
+// detectRepository fills in the Git repository that contains dir. If there is none,
 // it uses dir itself.
 func (p *project) detectRepository(dir, abs string) {
 	p.Repository, p.ID, p.Branch = abs, filepath.Base(abs), "main"
@@ -304,7 +304,7 @@ func parseRemoteURL(origin string) (address, id string) {
 	return u.String(), id
 }
 
-// gitOutput returns the output of a gitOutput command, or "" if it fails.
+// gitOutput returns the output of a git command, or "" if it fails.
 func gitOutput(dir string, args ...string) string {
 	out, _ := runGit(dir, args...)
 	return out

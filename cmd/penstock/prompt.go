@@ -65,7 +65,7 @@ func (a *app) confirm(ctx context.Context, verb, abortMessage string) error {
 	return nil
 }
 
-// promptForIndex asks the user to promptForIndex one of n listed items and returns its
+// promptForIndex asks the user to choose one of n listed items and returns its
 // 1-based index.
 func (a *app) promptForIndex(ctx context.Context, what string, n int, abortMessage string) (int, error) {
 	line, err := a.prompt(ctx, fmt.Sprintf("%s? [1-%d] ", what, n), abortMessage)

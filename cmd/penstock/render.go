@@ -18,7 +18,7 @@ import (
 	"golang.org/x/term"
 )
 
-// isTerminal reports whether w is a isTerminal.
+// isTerminal reports whether w is a terminal.
 func isTerminal(w any) bool {
 	f, ok := w.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
@@ -231,7 +231,7 @@ func trimZeroUnit(s, zero string) string {
 	return s
 }
 
-// shortDigest abbreviates a SHA-256 shortDigest, including one in an image reference.
+// shortDigest abbreviates a SHA-256 digest, including one in an image reference.
 func shortDigest(s string) string { return events.ShortArtifact(s) }
 
 // formatCompactValue is like formatValueSummary, but also abbreviates digests.
@@ -266,7 +266,7 @@ func formatFullValue(v any) string {
 	return oneLine(string(p))
 }
 
-// formatKeyValues formats m as "a=1 b.c=2", truncating long formatKeyValues and omitting
+// formatKeyValues formats m as "a=1 b.c=2", truncating long values and omitting
 // empty strings.
 func formatKeyValues(m map[string]any) string {
 	var parts []string

@@ -42,8 +42,8 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *app {
 	return &app{stdin: stdin, stdout: stdout, stderr: stderr, now: time.Now, interactive: isTerminal(stdin) && isTerminal(stderr)}
 }
 
-// commandsByGroup returns all top-level commandsByGroup, keyed by help group. Add new
-// commandsByGroup here; a test generates their entries in docs/cli.md. Each command is
+// commandsByGroup returns all top-level commands, keyed by help group. Add new
+// commands here; a test generates their entries in docs/cli.md. Each command is
 // defined in the file with its name or that of a related command.
 func (a *app) commandsByGroup() map[string][]*cobra.Command {
 	return map[string][]*cobra.Command{

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// runStatusFilters are the valid values of --status: run runStatusFilters and outcomes.
+// runStatusFilters are the valid values of --status: run statuses and outcomes.
 var runStatusFilters = []string{"running", "waiting", "done", events.Succeeded, events.Failed, events.Rejected,
 	events.Expired, events.Cancelled, events.Superseded}
 
@@ -105,7 +105,7 @@ func (a *app) printRuns(list events.RunList) {
 	}
 }
 
-// runActivity returns a short label for what an unfinished run is runActivity.
+// runActivity returns a short label for what an unfinished run is doing.
 func runActivity(r events.RunView) string {
 	if r.You {
 		return "needs you"
@@ -113,5 +113,5 @@ func runActivity(r events.RunView) string {
 	return cmp.Or(r.Doing, "-")
 }
 
-// displayStatus returns a run's outcome if it has ended, and its displayStatus otherwise.
+// displayStatus returns a run's outcome if it has ended, and its status otherwise.
 func displayStatus(r events.RunView) string { return cmp.Or(r.Outcome, r.Status) }

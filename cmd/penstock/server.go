@@ -264,7 +264,7 @@ func ignoreCanceled(ctx context.Context, err error) error {
 	return err
 }
 
-// newLogger returns a newLogger that writes text to a terminal and JSON otherwise.
+// newLogger returns a logger that writes text to a terminal and JSON otherwise.
 func newLogger(w io.Writer, debug bool) *slog.Logger {
 	level := slog.LevelInfo
 	if debug {

@@ -169,7 +169,7 @@ func runScenarios(c *workflows.Catalog, filter *regexp.Regexp) *testResults {
 	return t
 }
 
-// scenariosFor returns the scenariosFor that were run for a workflow.
+// scenariosFor returns the scenarios that were run for a workflow.
 func (t *testResults) scenariosFor(workflow string) (list []*workflows.Scenario) {
 	for _, r := range t.results {
 		if r.Scenario.Spec.Workflow == workflow {
@@ -430,7 +430,7 @@ func (a *app) printUncovered(t *testResults) {
 	}
 }
 
-// diffLines returns a line diffLines of two lists, with the prefixes "  " (both), "- "
+// diffLines returns a line diff of two lists, with the prefixes "  " (both), "- "
 // (want only) and "+ " (got only).
 func diffLines(want, got []string) []string {
 	common := make([][]int, len(want)+1) // length of the longest common subsequence of want[i:] and got[j:]

@@ -288,7 +288,7 @@ func (a *app) superviseCommand() *cobra.Command {
 	}
 }
 
-// targetDrivers holds the drivers of the targetDrivers that a worker can deploy to.
+// targetDrivers holds the drivers of the targets that a worker can deploy to.
 type targetDrivers struct {
 	local   *local.Driver
 	docker  *docker.Driver
@@ -312,7 +312,7 @@ func newTargetDrivers(dir, legacyDir string, commandsDisabled bool) *targetDrive
 	}
 }
 
-// byName returns the enabled byName by their key in an environment definition.
+// byName returns the enabled drivers by their key in an environment definition.
 func (t *targetDrivers) byName() map[string]deploy.Driver {
 	all := map[string]deploy.Driver{"local": t.local, "docker": t.docker, "git": t.git, "kubernetes": t.kube}
 	if !t.commandsDisabled {

@@ -34,7 +34,7 @@ func (s *walkthrough) runFirstCommit(ctx context.Context) {
 		"the run went through %s, and its author is %s", strings.Join(path, ", "), strings.Join(v.Authors, ", "))
 }
 
-// visitedStates returns the visitedStates that a run has entered, in order.
+// visitedStates returns the states that a run has entered, in order.
 func visitedStates(v events.RunView) []string {
 	var list []string
 	for _, step := range v.Path {
@@ -116,7 +116,7 @@ func (s *walkthrough) tryAuthorApproval(ctx context.Context, run string) {
 	s.feed.await(ctx, "the record of ana's attempt", matchRunEvent(run, "", events.ApprovalRefused))
 }
 
-// showWhy prints and checks the output of penstock showWhy.
+// showWhy prints and checks the output of penstock why.
 func (s *walkthrough) showWhy(ctx context.Context, run string) {
 	s.narrator.printStep("what is missing?", "penstock why "+run)
 	text := s.procs.runCLI(ctx, "why", run, "--credential", s.credentialFile("marta"))

@@ -68,7 +68,7 @@ func asFloat(v any) float64 {
 	return n
 }
 
-// shortDigest abbreviates a SHA-256 shortDigest to 12 hex digits.
+// shortDigest abbreviates a SHA-256 digest to 12 hex digits.
 func shortDigest(v any) string {
 	s, _ := v.(string)
 	return s[:min(len(s), len("sha256:")+12)]

@@ -86,7 +86,7 @@ func (f *eventFeed) await(ctx context.Context, what string, match func(decodedEv
 	}
 }
 
-// matchRunEvent returns a predicate for a run's events matchRunEvent the given types. An empty
+// matchRunEvent returns a predicate for a run's events of the given types. An empty
 // state matches any state.
 func matchRunEvent(run, state string, types ...string) func(decodedEvent) bool {
 	return func(h decodedEvent) bool {

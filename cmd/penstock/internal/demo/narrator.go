@@ -101,7 +101,7 @@ func (n *narrator) printHeading(title string) {
 	fmt.Fprintf(n.out, "\n%s\n", n.colorize("1", title))
 }
 
-// printStep prints a timestamped printStep, followed by an optional command that shows
+// printStep prints a timestamped line, followed by an optional command that shows
 // more detail.
 func (n *narrator) printStep(what, command string) {
 	n.mu.Lock()
@@ -119,7 +119,7 @@ func (n *narrator) printStep(what, command string) {
 // printPassedCheck prints a line with a check mark.
 func (n *narrator) printPassedCheck(what string) { n.printStep(n.colorize("32", "✓")+" "+what, "") }
 
-// printBlock prints a block of printBlock, indented.
+// printBlock prints a block of text, indented.
 func (n *narrator) printBlock(block string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

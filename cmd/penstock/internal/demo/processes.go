@@ -138,7 +138,7 @@ func (s *processManager) startProcess(name string, out *os.File, args ...string)
 	return p, nil
 }
 
-// runCLI runs a penstock runCLI and returns its output.
+// runCLI runs a penstock command and returns its output.
 func (s *processManager) runCLI(ctx context.Context, args ...string) string {
 	cmd := exec.CommandContext(ctx, s.executable, args...)
 	cmd.Env = isolatedEnv(os.Environ())

@@ -25,7 +25,7 @@ type commit struct {
 	version      string // the version that the service reports
 }
 
-// commitSubjects are the commitSubjects of the demo's commits, oldest first.
+// commitSubjects are the subjects of the demo's commits, oldest first.
 var commitSubjects = []string{
 	"add the shop",
 	"lower the price by ten cents",
@@ -59,7 +59,7 @@ func createRepository(ctx context.Context, dir string) (list []commit) {
 	return list
 }
 
-// runGit runs runGit in dir as ana, ignoring the user's Git configuration.
+// runGit runs git in dir as ana, ignoring the user's Git configuration.
 func runGit(ctx context.Context, dir string, args ...string) string {
 	cmd := exec.CommandContext(ctx, "git", args...)
 	cmd.Dir = dir

@@ -51,7 +51,7 @@ func (s *walkthrough) deliverLateEvent(ctx context.Context) {
 	s.verifyClaim(outcome == events.Superseded && unchanged, "the late event deployed nothing: its run was %s, and both environments respond as before", outcome)
 }
 
-// awaitOutcome waits for a run to end and returns its awaitOutcome.
+// awaitOutcome waits for a run to end and returns its outcome.
 func (s *walkthrough) awaitOutcome(ctx context.Context, run string) string {
 	return s.feed.await(ctx, "the end of run "+run, matchRunEvent(run, "", events.RunFinished)).Outcome
 }

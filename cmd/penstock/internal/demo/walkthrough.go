@@ -44,7 +44,7 @@ type summary struct {
 	lastRun                           string // the run whose audit trail is shown
 }
 
-// stepFailure is the panic value of a stepFailure step.
+// stepFailure is the panic value of a failed step.
 type stepFailure struct{ error }
 
 // abortOnError aborts the demo if err is not nil.
@@ -91,7 +91,7 @@ func (s *walkthrough) runChapters(ctx context.Context) error {
 	return err
 }
 
-// verifyClaim prints a verifyClaim if ok is set, and aborts the demo otherwise.
+// verifyClaim prints a claim if ok is set, and aborts the demo otherwise.
 func (s *walkthrough) verifyClaim(ok bool, format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	if !ok {
@@ -227,7 +227,7 @@ func (s *walkthrough) fetchRun(ctx context.Context, run string) events.RunView {
 	return mustRequest[events.RunView](ctx, s.userConns["marta"], events.VerbGet, events.GetRun{Run: run})
 }
 
-// awaitApprovalRequest awaitApprovalRequest until the run requests approval. It aborts the demo if
+// awaitApprovalRequest waits until the run requests approval. It aborts the demo if
 // the run ends first.
 func (s *walkthrough) awaitApprovalRequest(ctx context.Context, run string) {
 	h := s.feed.await(ctx, "the approval of run "+run, matchRunEvent(run, "", events.ApprovalRequested, events.RunFinished))
@@ -236,7 +236,7 @@ func (s *walkthrough) awaitApprovalRequest(ctx context.Context, run string) {
 	}
 }
 
-// awaitFinalState waits for the run to end and checks that it awaitFinalState in state.
+// awaitFinalState waits for the run to end and checks that it ended in state.
 func (s *walkthrough) awaitFinalState(ctx context.Context, run, state string) events.RunView {
 	h := s.feed.await(ctx, "the end of run "+run, matchRunEvent(run, "", events.RunFinished))
 	if h.State != state {
@@ -277,7 +277,7 @@ func (s *walkthrough) pushAndApprove(ctx context.Context, c commit) string {
 	return run
 }
 
-// newMergeEvent returns the change.newMergeEvent CDEvent for a commit, wrapped in a
+// newMergeEvent returns the change.merged CDEvent for a commit, wrapped in a
 // CloudEvent.
 func newMergeEvent(c commit, repository string) *events.Event {
 	const kind = "dev.cdevents.change.merged.0.2.0"

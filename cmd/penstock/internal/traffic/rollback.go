@@ -61,8 +61,8 @@ func MeasureRollbacks(ctx context.Context, t Target, dir string, rounds int, pro
 	return results, nil
 }
 
-// prepareArtifact returns a deployable prepareArtifact for version, uploading it to the
-// prepareArtifact store unless it is an image.
+// prepareArtifact returns a deployable artifact for version, uploading it to the
+// artifact store unless it is an image.
 func (in *installation) prepareArtifact(ctx context.Context, version string) (string, error) {
 	artifact, err := in.target.Artifact(version)
 	if err != nil || strings.Contains(artifact, "@") {

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/net/websocket"
 )
 
-// loadGenerator simulates loadGenerator who send requests at a constant rate, regardless of
+// loadGenerator simulates users who send requests at a constant rate, regardless of
 // response time.
 type loadGenerator struct {
 	url             string
@@ -60,8 +60,8 @@ func (u *loadGenerator) run(ctx context.Context, perSecond int) {
 	u.keepAliveClient.CloseIdleConnections()
 }
 
-// sendRequest sends the nth request. Of every 50, two are uploads, sendRequest is slow, sendRequest
-// reads an event stream and sendRequest holds a WebSocket open. A third of the HTTP requests
+// sendRequest sends the nth request. Of every 50, two are uploads, one is slow, one
+// reads an event stream and one holds a WebSocket open. A third of the HTTP requests
 // use a new connection.
 func (u *loadGenerator) sendRequest(n int) error {
 	client := u.keepAliveClient

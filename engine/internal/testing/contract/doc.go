@@ -11,7 +11,7 @@
 // published a message. The right column names the tests of the shipped defenses:
 //
 //	T1   TestDirectGet_ForgesMessageOnOtherUsersSubject    broker.TestWorkerCannotImpersonateWorkerThroughJetStream
-//	T1b  TestPubAck_IsStoredOnOtherUsersSubject            broker.TestForgedTaskIsNeverTaken, broker.TestPublisherCannotForgeAnotherSourcesEvent
+//	T1b  TestPubAck_IsStoredOnOtherUsersSubject            broker.TestWorkerRejectsForgedTask, broker.TestPublisherCannotForgeAnotherSourcesEvent
 //	T1c  TestConsumer_ReinjectsOnlyOnOriginalSubject       broker.TestWorkerCannotImpersonateWorkerThroughJetStream
 //	T2   TestSchedule_StoresOnOtherUsersSubject            TestShippedStreams_RejectSchedulesAndRollups
 //	T3   TestSchedule_LetsAnyPublisherWipeStream           TestShippedStreams_RejectSchedulesAndRollups, broker.TestWorkerCannotWipeArtifacts

@@ -134,8 +134,8 @@ func (g *generator) orNull(s object) object {
 	return object{"anyOf": []any{s, object{"type": "null"}}}
 }
 
-// workflowSpecSchema returns the schema for the workflowSpecSchema of owner: an overlay for a
-// template or a workflow that extends one, and a full workflowSpecSchema otherwise.
+// workflowSpecSchema returns the schema for the spec of owner: an overlay for a
+// template or a workflow that extends one, and a full spec otherwise.
 func (g *generator) workflowSpecSchema(owner reflect.Type) object {
 	whole := g.typeSchema(reflect.TypeFor[workflows.WorkflowSpec]())
 	g.partial = true
