@@ -24,6 +24,8 @@ type Log struct {
 	limit  int // maximum record size in bytes
 	fences fences
 
+	replicated bool // the log has several replicas, so reads can be stale
+
 	ckptMu  chanMutex      // serializes Checkpoint, so that expected sequences stay valid
 	ckptSeq map[int]uint64 // last known sequence of each partition's checkpoint
 }
@@ -48,7 +50,7 @@ func OpenOn(ctx context.Context, t Transport, opts Options) (*Log, error) {
 		return nil, err
 	}
 	l := &Log{
-		t: t, limit: min(MaxRecord, lim.maxSize-headerRoom),
+		t: t, limit: min(MaxRecord, lim.maxSize-headerRoom), replicated: lim.replicas > 1,
 		c:      newCommitter(w, policyFor(opts.Sync, lim.replicas), opts),
 		ckptMu: make(chanMutex, 1), ckptSeq: map[int]uint64{},
 	}
@@ -273,7 +275,7 @@ func (l *Log) At(ctx context.Context, seq uint64) (Entry, error) {
 	if lookupErr != nil {
 		return Entry{}, fmt.Errorf("stream %s: %w", events.StreamLog, lookupErr)
 	}
-	if tailErr := checkTail(events.StreamLog, s.CachedInfo().State.LastSeq, seq+1); tailErr != nil {
+	if tailErr := l.checkTail(ctx, events.StreamLog, s.CachedInfo().State.LastSeq, seq+1); tailErr != nil {
 		return Entry{}, tailErr
 	}
 	return Entry{}, err

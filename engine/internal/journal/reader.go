@@ -30,6 +30,7 @@ type reader struct {
 	onStart        func(context.Context) error // called once a consumer exists and its initial messages are fixed; may be nil
 	retryForever   bool                        // retry until the context is done
 
+	barrier       bool     // lastPerSubject: filters include the probes, and the read ends at a new one
 	deliveredSeqs []uint64 // lastPerSubject: delivered sequences, ascending
 	received      uint64   // messages received from the current consumer
 	listed        uint64   // lastPerSubject: minimum number of messages the current consumer will deliver
@@ -250,8 +251,10 @@ func (r *reader) createConsumer(ctx context.Context) (jetstream.Consumer, error)
 	if err != nil {
 		return nil, fmt.Errorf("read stream %s: %w", r.stream, err)
 	}
-	if err := checkTail(r.stream, s.CachedInfo().State.LastSeq, r.next); err != nil {
+	if err := r.l.checkTail(ctx, r.stream, s.CachedInfo().State.LastSeq, r.next); errors.Is(err, ErrLost) {
 		return nil, permanentError{err}
+	} else if err != nil {
+		return nil, err
 	}
 	cfg := jetstream.ConsumerConfig{
 		AckPolicy:         jetstream.AckNonePolicy,
@@ -282,13 +285,6 @@ func (r *reader) createConsumer(ctx context.Context) (jetstream.Consumer, error)
 func createConsumerTimeout(messages uint64) time.Duration {
 	const perMessage, maxExtra = 20 * time.Microsecond, time.Minute
 	return requestTimeout + min(maxExtra, perMessage*time.Duration(min(messages, uint64(maxExtra/perMessage))))
-}
-
-func checkTail(stream string, last, next uint64) error {
-	if next <= last+1 {
-		return nil
-	}
-	return fmt.Errorf("stream %s ends at sequence %d, but sequence %d was already read: %w", stream, last, next-1, ErrLost)
 }
 
 // deleteConsumer deletes the consumer. If that fails, the server expires it.
@@ -329,12 +325,24 @@ func (r *reader) readToEnd(ctx context.Context) error {
 // anything stored later, as do lagging servers. The end sequence is therefore queried
 // after the list exists. If it were queried earlier, a subject written in between would
 // be listed only after that sequence, and would be missed.
+//
+// In a cluster, the end is a probe that is written after the list exists, so that a
+// lagging replica must catch up before the read completes.
 func (r *reader) readLastPerSubject(ctx context.Context) error {
 	var end uint64
-	few := len(r.filters) <= maxFilterQueries // otherwise trust the consumer's count: a query per filter is slow
+	var endKnown bool // otherwise trust the consumer's count
+	subjects := r.expected
 	r.onStart = func(ctx context.Context) (err error) {
+		r.expected = subjects
+		if r.barrier {
+			if end, err = r.l.writeBarrier(ctx); !errors.Is(err, ErrFull) { // a full log must stay readable
+				endKnown = true
+				return err
+			}
+			err = nil
+		}
 		none := r.listed == 0
-		if few {
+		if endKnown = len(r.filters) <= maxFilterQueries; endKnown { // a query per filter is slow
 			end, err = r.lastSeq(ctx)
 			none = end < max(r.next, 1)
 		}
@@ -348,7 +356,10 @@ func (r *reader) readLastPerSubject(ctx context.Context) error {
 		if err := fn(e); err != nil {
 			return err
 		}
-		if all := few && e.Seq >= end || !few && r.received >= r.listed; all && r.received >= r.expected {
+		if r.barrier && IsProbe(e) {
+			r.expected++ // it must not hide a missing record
+		}
+		if all := endKnown && e.Seq >= end || !endKnown && r.received >= r.listed; all && r.received >= r.expected {
 			return errStopReading
 		}
 		return nil
@@ -418,6 +429,9 @@ func (l *Log) LastPerSubject(ctx context.Context, filters []string, fn func(Entr
 		return err
 	}
 	r := &reader{l: l, stream: events.StreamLog, filters: filters, lastPerSubject: true, expected: expected, fn: skipProbes(fn)}
+	if l.replicated && len(filters) > 0 && !slices.ContainsFunc(filters, func(f string) bool { return events.MatchSubject(f, probeLog) }) {
+		r.filters, r.barrier = append(slices.Clone(filters), probeLog), true
+	}
 	if err := r.readLastPerSubject(ctx); err != nil || r.received >= r.expected {
 		return err
 	}
@@ -438,7 +452,7 @@ func (l *Log) From(ctx context.Context, seq uint64, fn func(Entry) error) error 
 	if err != nil {
 		return fmt.Errorf("read stream %s: %w", events.StreamLog, err)
 	}
-	if err := checkTail(events.StreamLog, s.CachedInfo().State.LastSeq, seq); err != nil {
+	if err := l.checkTail(ctx, events.StreamLog, s.CachedInfo().State.LastSeq, seq); err != nil {
 		return err
 	}
 	return (&reader{l: l, stream: events.StreamLog, next: seq, fn: fn}).readToEnd(ctx)
