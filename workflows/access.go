@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"github.com/penstock-cd/penstock/events"
 )
 
@@ -229,6 +231,10 @@ func describeScope(p *Permission, r Resource) string {
 	return p.Limits()
 }
 
+// maxCitedUsers is the maximum number of users that an explanation lists for one
+// permission.
+const maxCitedUsers = 3
+
 // maxCitedPermissions is the maximum number of permissions that an explanation
 // cites.
 const maxCitedPermissions = 2
@@ -268,7 +274,7 @@ func (c *Catalog) describeAllowedUsers(q Question, ways []sufficientAction) stri
 			}
 			seen[p] = true
 			if who := c.holderNames(p.Roles, q.Who); len(who) > 0 {
-				words = append(words, fmt.Sprintf("%s (%s)", summarizeNames(who), c.permissionLocation(p)))
+				words = append(words, fmt.Sprintf("%s (%s)", render.And(render.Limit(who, maxCitedUsers)), c.permissionLocation(p)))
 			}
 		}
 	}
@@ -294,19 +300,6 @@ func (c *Catalog) holderNames(roles []string, without string) (who []string) {
 	}
 	slices.Sort(who)
 	return who
-}
-
-// summarizeNames lists up to three names and abbreviates longer lists: "ana, ben and
-// 3 others".
-func summarizeNames(who []string) string {
-	switch n := len(who); {
-	case n == 1:
-		return who[0]
-	case n > 3:
-		return fmt.Sprintf("%s, %s and %d others", who[0], who[1], n-2)
-	default:
-		return strings.Join(who[:n-1], ", ") + " and " + who[n-1]
-	}
 }
 
 // permissionLocation returns the file and line of p, such as "people.yaml:14".

@@ -234,16 +234,6 @@ func indexPath(path string, i int) string { return path + "[" + strconv.Itoa(i) 
 
 func sortedKeys[T any](m map[string]T) []string { return slices.Sorted(maps.Keys(m)) }
 
-func joinWithOr(words []string) string {
-	if len(words) > 5 {
-		return "one of " + strings.Join(words[:5], ", ") + ", …"
-	}
-	if len(words) == 1 {
-		return words[0]
-	}
-	return strings.Join(words[:len(words)-1], ", ") + " or " + words[len(words)-1]
-}
-
 // tagValidator returns the shared validator for the validate struct tags.
 var tagValidator = sync.OnceValue(func() *validator.Validate {
 	v := validator.New(validator.WithRequiredStructEnabled())

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"github.com/penstock-cd/penstock/workflows/internal/paths"
 )
 
@@ -182,11 +184,11 @@ func (k *docChecker) reportDeadTransition(s *State, arm *Transition, at string, 
 	switch arm.Key {
 	case "onFail":
 	case "":
-		k.errorAtKey(at, "never-taken", s.Name+" can end only with "+joinWithOr(can), "this transition is never taken because its condition is never true")
+		k.errorAtKey(at, "never-taken", s.Name+" can end only with "+render.Or(can), "this transition is never taken because its condition is never true")
 	default:
 		hint := map[string]string{"onReject": "add an approval step", "onExpire": "set expires on the approval", "onTimeout": "set event and timeout on the wait",
 			"onInconclusive": "a repeatable task is retried instead"}[arm.Key]
-		k.errorAtKey(at, "never-taken", hint, "this transition is never taken because state %q can end only with %s", s.Name, joinWithOr(can))
+		k.errorAtKey(at, "never-taken", hint, "this transition is never taken because state %q can end only with %s", s.Name, render.Or(can))
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"github.com/penstock-cd/penstock/workflows/internal/quorum"
 )
 
@@ -34,7 +36,7 @@ func (k *docChecker) checkQuorum(w *Workflow, path string, a *Approval) {
 				continue
 			}
 			k.errorAtValue(at+".count", "quorum-too-large", "add users to the role, or lower the count",
-				"the quorum requires %d × %s, but %s", seat.Count, seat.Role, describeEligible(people))
+				"the quorum requires %s from %s, but %s", render.Count(seat.Count, "approval"), seat.Role, describeEligible(people))
 			continue
 		}
 		limited[seat.Role] = people
@@ -116,7 +118,7 @@ func (k *docChecker) warnNoSpareApprover(path string, a *Approval, people map[st
 		}
 	}
 	if len(needed) > 0 {
-		k.warnAtKey(path+".quorum", "quorum-without-spare", "add users to the roles", "the quorum cannot be met if %s %s", joinWithOr(needed), strings.Join(why, " or "))
+		k.warnAtKey(path+".quorum", "quorum-without-spare", "add users to the roles", "the quorum cannot be met if %s %s", render.Or(render.Limit(needed, 5)), strings.Join(why, " or "))
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Environment is a deployment destination, such as staging or production.
@@ -87,17 +89,18 @@ func (p *Promotion) Any() bool { return p.Join == "any" && len(p.Environments) >
 // Places returns the environments as a phrase: "staging and canary".
 func (p *Promotion) Places() string {
 	if p.Any() {
-		return strings.Join(p.Environments, " or ")
+		return render.Or(p.Environments)
 	}
-	return strings.Join(p.Environments, " and ")
+	return render.And(p.Environments)
 }
 
-// Words describes the requirement as a phrase: "succeeded in staging".
+// Words describes the requirement as a plural predicate: "have succeeded in
+// staging".
 func (p *Promotion) Words() string {
 	if p.Soak > 0 {
-		return "ran in " + p.Places() + " for " + p.Soak.String()
+		return "have run in " + p.Places() + " for " + p.Soak.String()
 	}
-	return "succeeded in " + p.Places()
+	return "have succeeded in " + p.Places()
 }
 
 // Lock controls how runs share the environment: one at a time, in request order.

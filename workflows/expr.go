@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Program evaluates an expression. Package parse compiles CEL to it.
@@ -80,7 +82,7 @@ func (e *Expr) Bool(ctx context.Context, scope map[string]any) (bool, error) {
 	}
 	b, ok := v.(bool)
 	if !ok {
-		return false, fmt.Errorf("%s: %q gives %v, want true or false", e.Pos, e.Source, v)
+		return false, fmt.Errorf("%s: %q must be true or false, got %v", e.Pos, e.Source, v)
 	}
 	return b, nil
 }
@@ -173,7 +175,7 @@ func ParseDuration(s string) (Duration, error) {
 	if n, rest, ok := strings.Cut(text, "d"); ok {
 		v, err := strconv.ParseUint(n, 10, 16)
 		if err != nil {
-			return 0, fmt.Errorf("%q is not a duration such as 90s, 20m, 24h or 1d", s)
+			return 0, fmt.Errorf("%q is not a valid duration (examples: 90s, 20m, 24h, 1d)", s)
 		}
 		days, text = time.Duration(v)*24*time.Hour, rest
 	}
@@ -182,7 +184,7 @@ func ParseDuration(s string) (Duration, error) {
 	}
 	v, err := time.ParseDuration(text)
 	if err != nil || v < 0 {
-		return 0, fmt.Errorf("%q is not a duration such as 90s, 20m, 24h or 1d", s)
+		return 0, fmt.Errorf("%q is not a valid duration (examples: 90s, 20m, 24h, 1d)", s)
 	}
 	return Duration(days + v), nil
 }
@@ -250,21 +252,16 @@ type TypeError struct {
 	Want     Type
 }
 
-// Error returns the text that runs store in their records, which replay compares.
-func (e *TypeError) Error() string {
-	return e.withLocation(fmt.Sprintf("%v: %s where %s is declared", ErrType, e.Got, e.Want))
-}
+// Error returns the same text as Detail.
+func (e *TypeError) Error() string { return e.Detail() }
 
 // Unwrap returns ErrType.
 func (e *TypeError) Unwrap() error { return ErrType }
 
-// Detail describes the mismatch for a diagnostic: `expected int, got string "3"`.
+// Detail describes the mismatch: `expected int, got string "3"`.
 func (e *TypeError) Detail() string {
-	return e.withLocation(fmt.Sprintf("expected %s, got %s", e.Want, e.Got))
-}
-
-func (e *TypeError) withLocation(message string) string {
-	return strings.Join(append(slices.Clip(e.Location), message), ": ")
+	mismatch := fmt.Sprintf("expected %s, got %s", e.Want, e.Got)
+	return strings.Join(append(slices.Clip(e.Location), mismatch), ": ")
 }
 
 // nestUnder prepends an enclosing element or key to Location and returns e.
@@ -462,13 +459,11 @@ func typeName(v any) string {
 	return fmt.Sprintf("%T", v)
 }
 
+// describeValue returns the type of v and, for a scalar, its value: `string "3"`.
 func describeValue(v any) string {
 	switch x := v.(type) {
 	case string:
-		if len(x) > 40 {
-			x = x[:40] + "…"
-		}
-		return fmt.Sprintf("string %q", x)
+		return fmt.Sprintf("string %q", render.Truncate(x, 40))
 	case int64, float64, bool:
 		return fmt.Sprintf("%s %v", typeName(v), v)
 	}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Flag is a feature flag, which controls which users see a feature after its code is
@@ -58,10 +60,11 @@ func FlagPlace(flag, environment string) string { return flag + "@" + environmen
 // CutFlagPlace splits FLAG@ENVIRONMENT. ok is false for any other name.
 func CutFlagPlace(place string) (flag, environment string, ok bool) { return strings.Cut(place, "@") }
 
-// PlaceInWords formats an environment or a FLAG@ENVIRONMENT for use in a sentence.
+// PlaceInWords formats an environment or a FLAG@ENVIRONMENT for use in a sentence:
+// "environment production" or "flag new-checkout in production".
 func PlaceInWords(name string) string {
-	if flag, in, ok := CutFlagPlace(name); ok {
-		return "flag " + flag + " in " + in
+	if _, _, isFlag := CutFlagPlace(name); isFlag {
+		return render.Target(name)
 	}
 	return "environment " + name
 }

@@ -2,7 +2,6 @@ package workflows
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 )
@@ -372,24 +371,35 @@ func (c *Catalog) LineAt(p *Permission) Pos {
 
 // Limits describes the limits of the permission, or returns "" if it has none.
 func (p *Permission) Limits() string {
-	var words []string
-	limit := func(names []string, what string) {
-		if names != nil {
-			words = append(words, what+" "+strings.Join(slices.Sorted(slices.Values(names)), ", "))
-		}
-	}
 	if p.CoversNothing() {
 		return "nothing"
 	}
-	if len(p.Workflows) > 0 {
-		limit(p.Workflows, "workflows")
+	var limits []string
+	add := func(noun string, patterns []string) {
+		if len(patterns) == 0 {
+			return
+		}
+		if len(patterns) > 1 || strings.Contains(patterns[0], "*") {
+			noun += "s"
+		}
+		limits = append(limits, noun+" "+strings.Join(slices.Sorted(slices.Values(patterns)), ", "))
 	}
-	limit(p.Definitions, "definitions")
-	limit(p.Environments, "environments")
-	for _, name := range slices.Sorted(maps.Keys(p.Labels)) {
-		words = append(words, "environments with "+name+": "+p.Labels[name])
+	add("workflow", p.Workflows)
+	add("definition", p.Definitions)
+	add("environment", p.Environments)
+	if len(p.Labels) > 0 {
+		limits = append(limits, "environments "+p.describeLabels())
 	}
-	return strings.Join(words, " and ")
+	return strings.Join(limits, " and ")
+}
+
+// describeLabels describes the label limit: "labeled region: eu, tier: production".
+func (p *Permission) describeLabels() string {
+	var labels []string
+	for _, name := range sortedKeys(p.Labels) {
+		labels = append(labels, name+": "+p.Labels[name])
+	}
+	return "labeled " + strings.Join(labels, ", ")
 }
 
 // CoversNothing reports whether the permission has an empty limit, which matches

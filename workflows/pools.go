@@ -3,9 +3,10 @@ package workflows
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
+
+	"github.com/penstock-cd/penstock/events/render"
 
 	"github.com/penstock-cd/penstock/events"
 )
@@ -13,39 +14,39 @@ import (
 // KeptFrom returns why a worker pool rejects a task, or "" if it accepts it. A pool
 // that is mentioned in permissions accepts only the tasks that they cover.
 func (c *Catalog) KeptFrom(pool string, task Resource) string {
-	var takes, nothing []string
-	byWorkflow, byPlace := false, false
+	var accepted, empty []string
+	byWorkflow, byEnvironment := false, false
 	for _, p := range c.filterPermissions(func(p *Permission) bool { return matchesAny(p.Pools, pool) }) {
 		if c.Covers(p, task) {
 			return ""
 		}
 		tasks, at := p.describeTasks(), c.permissionLocation(p)
 		if tasks == "" {
-			nothing = append(nothing, "("+at+")")
+			empty = append(empty, "("+at+")")
 			continue
 		}
-		takes = append(takes, tasks+" ("+at+")")
-		byWorkflow, byPlace = byWorkflow || len(p.Workflows) > 0, byPlace || p.Environments != nil || p.Labels != nil
+		accepted = append(accepted, tasks+" ("+at+")")
+		byWorkflow, byEnvironment = byWorkflow || len(p.Workflows) > 0, byEnvironment || p.Environments != nil || p.Labels != nil
 	}
 	switch {
-	case len(takes) > 0:
-	case len(nothing) > 0:
-		return fmt.Sprintf("pool %s takes no tasks %s", pool, nothing[0])
+	case len(accepted) > 0:
+	case len(empty) > 0:
+		return fmt.Sprintf("pool %s accepts no tasks %s", pool, empty[0])
 	default:
 		return ""
 	}
-	var is []string
+	var facts []string
 	if byWorkflow {
-		is = append(is, "is of "+task.workflowName)
+		facts = append(facts, "belongs to "+task.workflowName)
 	}
 	switch {
-	case !byPlace:
+	case !byEnvironment:
 	case len(task.environments) == 0:
-		is = append(is, "names no environment")
+		facts = append(facts, "has no environment")
 	default:
-		is = append(is, "is for "+task.environments[0])
+		facts = append(facts, "is for "+task.environments[0])
 	}
-	return fmt.Sprintf("pool %s takes %s, and this one %s", pool, strings.Join(takes, " and "), strings.Join(is, " and "))
+	return fmt.Sprintf("pool %s accepts only %s, but this task %s", pool, render.And(accepted), strings.Join(facts, " and "))
 }
 
 // Unclaimed returns the pools that a workflow uses and no permission mentions,
@@ -77,19 +78,15 @@ func (p *Permission) describeTasks() string {
 	}
 	text := ""
 	if len(p.Workflows) > 0 {
-		text += " of " + strings.Join(p.Workflows, ", ")
+		text += " from " + render.Or(p.Workflows)
 	}
 	if len(p.Environments) > 0 {
-		text += " for " + strings.Join(p.Environments, ", ")
+		text += " for " + render.Or(p.Environments)
 	} else if len(p.Labels) > 0 {
 		text += " for environments"
 	}
-	var labels []string
-	for _, name := range slices.Sorted(maps.Keys(p.Labels)) {
-		labels = append(labels, name+": "+p.Labels[name])
-	}
-	if len(labels) > 0 {
-		text += " with " + strings.Join(labels, ", ")
+	if len(p.Labels) > 0 {
+		text += " " + p.describeLabels()
 	}
 	if text == "" { // limited only by definitions
 		return ""

@@ -5,6 +5,8 @@ import (
 	"iter"
 	"slices"
 	"strings"
+
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Approval waits for users to approve or reject.
@@ -85,12 +87,28 @@ func (a *Approval) Words() []string {
 	return lines
 }
 
-// QuorumWords describes the quorum: "2 × release-manager and 1 × dba, no author". It
-// returns "" if there is no quorum.
+// QuorumWords describes the quorum: "2 approvals from release-manager and 1 from dba,
+// excluding authors". It returns "" if there is no quorum.
 func (a *Approval) QuorumWords() string {
 	if len(a.Quorum) == 0 {
 		return ""
 	}
+	seats := []string{render.Count(a.Quorum[0].Count, "approval") + " from " + a.Quorum[0].Role}
+	for _, s := range a.Quorum[1:] {
+		seats = append(seats, fmt.Sprintf("%d from %s", s.Count, s.Role))
+	}
+	if len(a.Exclude) == 0 {
+		return render.And(seats)
+	}
+	excluded := slices.Clone(a.Exclude)
+	if i := slices.Index(excluded, "starter"); i >= 0 {
+		excluded[i] = "the user who started the run"
+	}
+	return render.And(seats) + ", excluding " + render.And(excluded)
+}
+
+// storedQuorum formats the quorum for StepWords. Its output must not change.
+func (a *Approval) storedQuorum() string {
 	var seats []string
 	for _, s := range a.Quorum {
 		seats = append(seats, fmt.Sprintf("%d × %s", s.Count, s.Role))

@@ -1,6 +1,7 @@
 package workflows
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strconv"
@@ -99,11 +100,32 @@ func (d *Deploy) Words() []string {
 	if len(d.Steps) == 0 {
 		return []string{first}
 	}
-	return []string{first, StepWords(d.Steps)}
+	return []string{first, DescribeSteps(d.Steps)}
 }
 
-// StepWords formats steps on one line: "5% → pause 10m → 100%".
+// StepWords formats steps in the form that a run stores with an approval. Its output
+// must not change, because replays compare it. Use DescribeSteps for display.
 func StepWords(list []*Step) string {
+	var steps []string
+	for _, s := range list {
+		switch {
+		case s.Pause > 0:
+			steps = append(steps, "pause "+s.Pause.String())
+		case s.Analyze > 0:
+			steps = append(steps, "analyze "+s.Analyze.String())
+		case s.Approval == nil:
+			steps = append(steps, strconv.Itoa(s.Weight)+"%")
+		case len(s.Approval.Quorum) == 0:
+			steps = append(steps, "approval")
+		default:
+			steps = append(steps, "approval by "+s.Approval.storedQuorum())
+		}
+	}
+	return strings.Join(steps, " → ")
+}
+
+// DescribeSteps formats steps on one line: "5% → pause 10m → 100%".
+func DescribeSteps(list []*Step) string {
 	var steps []string
 	for _, s := range list {
 		steps = append(steps, s.Words())
@@ -119,10 +141,7 @@ func (s *Step) Words() string {
 	case s.Analyze > 0:
 		return "analyze " + s.Analyze.String()
 	case s.Approval != nil:
-		if quorum := s.Approval.QuorumWords(); quorum != "" {
-			return "approval by " + quorum
-		}
-		return "approval"
+		return cmp.Or(s.Approval.QuorumWords(), "approval")
 	}
 	return strconv.Itoa(s.Weight) + "%"
 }

@@ -40,7 +40,7 @@ func (r *Release) Words() []string {
 	if len(r.Steps) == 0 {
 		return []string{first}
 	}
-	return []string{first, StepWords(r.Steps)}
+	return []string{first, DescribeSteps(r.Steps)}
 }
 
 // checkRelease checks a new or resumed flag release.

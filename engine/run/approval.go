@@ -428,7 +428,7 @@ func (x *step) approvalContent(a *Approval) (digest string, bound map[string]str
 		goes := x.artifactsFor(env)
 		artifacts[env] = workflows.Normal(artifactDigests(goes))
 		if key := x.boundFlagKey(env); key != "" {
-			bound[key] = x.releaseSteps(env)
+			bound[key] = workflows.StepWords(x.releaseSteps(env))
 			continue
 		}
 		bound["what goes to "+env] = artifactsText(goes)
@@ -440,7 +440,7 @@ func (x *step) approvalContent(a *Approval) (digest string, bound map[string]str
 	if a.Step > 0 {
 		of["step"], of["of"], artifacts[a.Env] = int64(a.Step), a.Of, x.stepApprovalArtifact(a)
 		if key := x.boundFlagKey(a.Env); key != "" {
-			bound[key] = x.releaseSteps(a.Env)
+			bound[key] = workflows.StepWords(x.releaseSteps(a.Env))
 		} else {
 			bound["what goes to "+a.Env] = abbreviate(x.stepApprovalArtifact(a))
 		}

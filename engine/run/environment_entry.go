@@ -3,7 +3,8 @@ package run
 import (
 	"fmt"
 	"slices"
-	"strings"
+
+	"github.com/penstock-cd/penstock/events/render"
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
@@ -241,11 +242,12 @@ func (x *step) succeededIn(env, artifact string, soak workflows.Duration) bool {
 func (x *step) explainUnmetPromotion(env string) (why string, until int64) {
 	p := x.promotionSpec(env)
 	accepts := "it accepts only artifacts that " + p.Words()
-	if flag, _, ok := workflows.CutFlagPlace(env); ok {
+	if _, _, isFlag := workflows.CutFlagPlace(env); isFlag {
+		from := promotionWithoutFlag(*p)
 		if p.Soak == 0 {
-			return "a run must release it in " + strings.ReplaceAll(p.Places(), flag+"@", "") + " first", 0
+			return "a run must release it in " + from.Places() + " first", 0
 		}
-		accepts = "users get only flags that " + strings.ReplaceAll(p.Words(), flag+"@", "")
+		accepts = fmt.Sprintf("it must first be released in %s for %s", from.Places(), p.Soak)
 	}
 	for _, artifact := range x.artifactsFor(env) {
 		if artifact == "" || x.isPromotable(p, artifact) {
@@ -261,9 +263,21 @@ func (x *step) explainUnmetPromotion(env string) (why string, until int64) {
 		if until > 0 {
 			return fmt.Sprintf("%s; %s will qualify at %s if it stays deployed", accepts, abbreviate(artifact), formatTime(until)), until
 		}
-		return fmt.Sprintf("%s, and %s is not running in %s", accepts, abbreviate(artifact), strings.Join(x.displayEnvNames(absent...), " or ")), 0
+		return fmt.Sprintf("%s, and %s is not running in %s", accepts, abbreviate(artifact), render.Or(x.displayEnvNames(absent...))), 0
 	}
 	return accepts + ", and the artifact is not known yet", 0
+}
+
+// promotionWithoutFlag returns a flag's promotion with plain environment names
+// instead of FLAG@ENVIRONMENT.
+func promotionWithoutFlag(p workflows.Promotion) *workflows.Promotion {
+	p.Environments = slices.Clone(p.Environments)
+	for i, name := range p.Environments {
+		if _, environment, ok := workflows.CutFlagPlace(name); ok {
+			p.Environments[i] = environment
+		}
+	}
+	return &p
 }
 
 // revokedText explains why an artifact no longer counts where it was deployed, or returns "".

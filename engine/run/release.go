@@ -124,21 +124,21 @@ func (x *step) boundFlagKey(env string) string {
 	return ""
 }
 
-// releaseSteps describes the steps in which a flag is released. It is empty for an
+// releaseSteps returns the steps in which a flag is released, or nil for an
 // environment.
-func (x *step) releaseSteps(env string) string {
+func (x *step) releaseSteps(env string) []*workflows.Step {
 	if _, _, isFlag := workflows.CutFlagPlace(env); !isFlag {
-		return ""
+		return nil
 	}
 	for _, st := range append([]*workflows.State{x.currentState()}, x.d.Workflow.Ordered()...) {
 		if st == nil {
 			continue
 		}
 		if all := x.rolloutsIn(st, env); len(all) > 0 {
-			return workflows.StepWords(all[0].Expanded())
+			return all[0].Expanded()
 		}
 	}
-	return ""
+	return nil
 }
 
 // rolloutNoun returns "release" for a flag placement and "deployment" for an

@@ -350,7 +350,7 @@ func (t *Task) rolloutStep(s *workflows.Step) events.RolloutStep {
 	case s.Analyze > 0:
 		return events.RolloutStep{Action: events.StepAnalyze, DurationMs: s.Analyze.D().Milliseconds()}
 	case s.Approval != nil:
-		return events.RolloutStep{Action: events.StepApproval, Quorum: s.Approval.QuorumWords()}
+		return events.RolloutStep{Action: events.StepApproval, Quorum: describeApprovers(s.Approval)}
 	case t.isFlagRelease():
 		return events.RolloutStep{Action: events.StepUsers, Percent: s.Weight}
 	}
@@ -420,4 +420,17 @@ func (x *step) stepApprovalArtifact(a *Approval) string {
 		return t.Artifact
 	}
 	return ""
+}
+
+// describeApprovers lists the roles of a quorum: "lead (2 approvals) and dba".
+func describeApprovers(a *workflows.Approval) string {
+	var roles []string
+	for _, seat := range a.Quorum {
+		role := seat.Role
+		if seat.Count > 1 {
+			role += " (" + render.Count(seat.Count, "approval") + ")"
+		}
+		roles = append(roles, role)
+	}
+	return render.And(roles)
 }

@@ -21,7 +21,7 @@ func (x *step) explainApproval(a *Approval) events.WaitReason {
 	for _, rule := range r.Rules {
 		switch {
 		case rule.Of == x.workflowDocName() && (rule.Name == "auto" || rule.Name == "reject"):
-		case rule.Of == x.workflowDocName() && rule.Name == "rule":
+		case rule.Of == x.workflowDocName() && (rule.Name == "rule" || rule.Name == "quorum"):
 			rules = append(rules, rule.Source)
 		case rule.Of == x.workflowDocName():
 			rules = append(rules, rule.Name+" "+rule.Source)
@@ -40,7 +40,7 @@ func (x *step) explainApproval(a *Approval) events.WaitReason {
 	}
 	x.addEligibleApprovers(a, &r)
 	for _, env := range a.Envs {
-		if steps := x.releaseSteps(env); steps != "" && a.Step == 0 {
+		if steps := workflows.DescribeSteps(x.releaseSteps(env)); steps != "" && a.Step == 0 {
 			r.Notes = append(r.Notes, "Steps for "+x.describeEnvironment(env)+": "+steps)
 		}
 	}
@@ -96,7 +96,7 @@ func (x *step) explainApprovalRules(a *Approval) []events.RuleReason {
 		people := x.approvalScope(a)
 		for i, empty := range unfilledSeats(spec.Quorum, activeDecisions(a.Said, events.Approve, x.now)) {
 			seat := spec.Quorum[i]
-			r := events.RuleReason{Name: "quorum", Of: x.workflowDocName(), Source: fmt.Sprintf("%d × %s", seat.Count, seat.Role), Value: empty == 0}
+			r := events.RuleReason{Name: "quorum", Of: x.workflowDocName(), Source: render.Count(seat.Count, "approval") + " from " + seat.Role, Value: empty == 0}
 			r.Missing = render.MissingApprovals(events.SeatView{Role: seat.Role, Count: seat.Count, Taken: seat.Count - empty})
 			rules = append(rules, r)
 		}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -37,17 +39,17 @@ func describeChat(c *workflows.Chat) string {
 func describeInterest(i *workflows.Interest) string {
 	text := "all runs"
 	if len(i.Workflows) > 0 {
-		text = "runs of " + joinWithAnd(i.Workflows)
+		text = "runs of " + render.And(i.Workflows)
 	}
 	if len(i.Environments) > 0 {
-		text += " in " + joinWithAnd(i.Environments)
+		text += " in " + render.And(i.Environments)
 	}
 	var labels []string
 	for _, key := range slices.Sorted(maps.Keys(i.Labels)) {
 		labels = append(labels, key+": "+i.Labels[key])
 	}
 	if len(labels) > 0 {
-		text += " with the labels " + joinWithAnd(labels)
+		text += " with the labels " + render.And(labels)
 	}
 	var when []string
 	if len(i.Outcomes) > 0 {
@@ -80,5 +82,5 @@ func describeDays(days []string) string {
 	if len(days) == 0 {
 		return ""
 	}
-	return " on " + joinWithAnd(days)
+	return " on " + render.And(days)
 }

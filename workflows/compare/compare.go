@@ -16,6 +16,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -24,7 +26,7 @@ type Change struct {
 	Kind   string `json:"kind"`            // kind of the document: "Workflow"
 	Name   string `json:"name"`            // name of the document; empty for Roles, which are merged
 	Place  string `json:"place,omitempty"` // part of the document: a state, a rule, a role
-	Text   string `json:"text"`            // "quorum lowered from 2 × lead to 1 × lead"
+	Text   string `json:"text"`            // "quorum for lead lowered from 2 to 1"
 	Weaker bool   `json:"weaker"`          // the change allows something that was blocked before
 
 	// Permission is true if the change adds or removes a permission in Roles.
@@ -203,26 +205,47 @@ func normalize(v any) any {
 	return v
 }
 
-// formatValue formats a value on one line. It returns "" for an unset value.
-func formatValue(v any) string {
+// maxValueLength is the maximum number of characters of a value in a change.
+const maxValueLength = 160
+
+// formatValue formats a value for display. Compare values with fullValue instead.
+func formatValue(v any) string { return render.Truncate(fullValue(v), maxValueLength) }
+
+// formatChanged formats two different values for display. If they differ only in the
+// part that would be truncated, it omits their common start instead.
+func formatChanged(a, b any) (before, after string) {
+	if before, after = formatValue(a), formatValue(b); before != after {
+		return before, after
+	}
+	x, y := []rune(fullValue(a)), []rune(fullValue(b))
+	same := 0
+	for same < min(len(x), len(y)) && x[same] == y[same] {
+		same++
+	}
+	start := max(0, same-maxValueLength/4)
+	return formatValue("…" + string(x[start:])), formatValue("…" + string(y[start:]))
+}
+
+// fullValue formats a value on one line. It returns "" for an unset value.
+func fullValue(v any) string {
 	switch x := v.(type) {
 	case *workflows.Expr:
 		if x == nil {
 			return ""
 		}
-		return truncateLine(x.Source)
+		return singleLine(x.Source)
 	case *workflows.Data:
 		if x == nil {
 			return ""
 		}
-		return formatValue(x.Value)
+		return fullValue(x.Value)
 	case workflows.Duration:
 		if x == 0 {
 			return ""
 		}
 		return x.String()
 	case string:
-		return truncateLine(x)
+		return singleLine(x)
 	case nil:
 		return ""
 	case int:
@@ -234,17 +257,10 @@ func formatValue(v any) string {
 	if err != nil {
 		return fmt.Sprint(v)
 	}
-	return truncateLine(string(p))
+	return singleLine(string(p))
 }
 
-// truncateLine collapses whitespace and truncates s to 160 characters.
-func truncateLine(s string) string {
-	s = strings.Join(strings.Fields(s), " ")
-	if r := []rune(s); len(r) > 160 {
-		return string(r[:159]) + "…"
-	}
-	return s
-}
+func singleLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 // weakensWhen specifies which edits to a field weaken a safeguard.
 type weakensWhen struct{ added, removed, changed bool }
@@ -257,9 +273,10 @@ var (
 
 // diffField compares an optional value.
 func (d *differ) diffField(what string, a, b any, e weakensWhen) {
-	x, y := formatValue(a), formatValue(b)
-	switch {
-	case x == y:
+	if fullValue(a) == fullValue(b) {
+		return
+	}
+	switch x, y := formatChanged(a, b); {
 	case x == "":
 		d.recordChange(e.added, "%s added: %s", what, y)
 	case y == "":
@@ -322,13 +339,6 @@ func (d *differ) diffDataMap(what string, a, b map[string]*workflows.Data) {
 	for _, k := range unionKeys(a, b) {
 		d.diffField(what+" "+k, a[k], b[k], neverWeakens)
 	}
-}
-
-func joinWithAnd(words []string) string {
-	if len(words) < 2 {
-		return strings.Join(words, "")
-	}
-	return strings.Join(words[:len(words)-1], ", ") + " and " + words[len(words)-1]
 }
 
 // pairByKey calls both for elements of a and b with the same key, and added or

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -54,7 +56,8 @@ func (d *differ) diffValueMap(what string, a, b map[string]any) {
 		case !inB:
 			d.addChange("%s %s removed (was %s)", what, k, formatValue(x))
 		case !equivalent(x, y):
-			d.addChange("%s %s changed from %s to %s", what, k, formatValue(x), formatValue(y))
+			before, after := formatChanged(x, y)
+			d.addChange("%s %s changed from %s to %s", what, k, before, after)
 		}
 	}
 }
@@ -200,9 +203,9 @@ func (d *differ) diffBreakGlass(a, b *workflows.BreakGlass) {
 	switch {
 	case a == nil && b == nil:
 	case a == nil:
-		d.addWeakening("break-glass access added: %s may bypass its rules and windows", joinWithAnd(b.Roles))
+		d.addWeakening("break-glass access added: %s may bypass its rules and windows", render.And(b.Roles))
 	case b == nil:
-		d.addChange("break-glass access removed (was for %s)", joinWithAnd(a.Roles))
+		d.addChange("break-glass access removed (was for %s)", render.And(a.Roles))
 	default:
 		d.diffSet(a.Roles, b.Roles, weakeningFormat("%s may also use break-glass access"), neutralFormat("%s may no longer use break-glass access"))
 		diffQuantity(d, "time to review break-glass access", a.ReviewWithin, b.ReviewWithin, true, true, false)
@@ -242,10 +245,10 @@ func (d *differ) diffPolicy(a, b *workflows.Policy) {
 		}
 	}
 	if len(lost) > 0 {
-		d.addWeakening("narrowed: no longer applies to %s", joinWithAnd(lost))
+		d.addWeakening("narrowed: no longer applies to %s", render.And(lost))
 	}
 	if len(won) > 0 {
-		d.addChange("widened: now also applies to %s", joinWithAnd(won))
+		d.addChange("widened: now also applies to %s", render.And(won))
 	}
 	if len(lost)+len(won) > 0 {
 		return
@@ -300,10 +303,10 @@ func environmentSettings(c *workflows.Catalog, e *workflows.Environment) map[str
 		}
 	}
 	if p := e.Spec.Promotes(); p != nil {
-		m["promotesFrom"] = p.Words()
+		m["promotesFrom"] = "artifacts that " + p.Words()
 	}
 	if g := e.Spec.BreakGlass; g != nil {
-		m["breakGlass"] = joinWithAnd(g.Roles)
+		m["breakGlass"] = render.And(g.Roles)
 		if g.ReviewWithin > 0 {
 			m["breakGlass"] += ", review within " + g.ReviewWithin.String()
 		}
@@ -312,7 +315,7 @@ func environmentSettings(c *workflows.Catalog, e *workflows.Environment) map[str
 	case r.Disabled:
 		m["rollback"] = "disabled"
 	case len(r.Roles) > 0:
-		m["rollback"] = joinWithAnd(r.Roles)
+		m["rollback"] = render.And(r.Roles)
 		if r.ReviewWithin > 0 {
 			m["rollback"] += ", review within " + r.ReviewWithin.String()
 		}

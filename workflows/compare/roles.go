@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -67,7 +69,7 @@ func describeMembers(r *workflows.Role) string {
 	if len(all) == 0 {
 		return "nobody"
 	}
-	return joinWithAnd(all)
+	return render.And(all)
 }
 
 func (d *differ) diffTaskKind(a, b *workflows.TaskKind) {
@@ -191,7 +193,7 @@ func (d *differ) diffPermissions(before, after []*workflows.Permission) {
 			if k.who.kind != subjectRole && (k.coversNothing || k.who.kind == subjectPool && !named(from, k.who)) {
 				weaker = !weaker
 			}
-			d.withPlace(k.who.String(), func() { d.recordChange(weaker, "%s %s%s", may, joinWithAnd(actions), limited) })
+			d.withPlace(k.who.String(), func() { d.recordChange(weaker, "%s %s%s", may, render.And(actions), limited) })
 			d.changes[len(d.changes)-1].Permission = true
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/internal/quorum"
 )
@@ -111,7 +113,7 @@ func describeRetryErrors(r *workflows.RetryOn) string {
 		parts = append(parts, "after "+strings.Join(slices.Sorted(slices.Values(r.Codes)), ", "))
 	}
 	if r.When != nil {
-		parts = append(parts, "when "+formatValue(r.When))
+		parts = append(parts, "when "+fullValue(r.When))
 	}
 	return strings.Join(parts, " ")
 }
@@ -206,7 +208,7 @@ func (d *differ) diffForEach(a, b *workflows.ForEach) {
 
 func describeForEachMembers(f *workflows.ForEach) string {
 	if f.Environments == nil {
-		return formatValue(f.In)
+		return fullValue(f.In)
 	}
 	var labels []string
 	for _, k := range unionKeys(f.Environments.Labels, nil) {
@@ -247,7 +249,7 @@ func (d *differ) diffDeploy(a, b *workflows.Deploy) {
 func (d *differ) diffRollout(a, b *workflows.Deploy) {
 	d.diffField("resume", a.Resume, b.Resume, neverWeakens)
 	x, y := a.Expanded(), b.Expanded()
-	d.diffField("steps", workflows.StepWords(x), workflows.StepWords(y), weakensWhen{removed: true, changed: isRiskierRollout(x, y)})
+	d.diffField("steps", workflows.DescribeSteps(x), workflows.DescribeSteps(y), weakensWhen{removed: true, changed: isRiskierRollout(x, y)})
 	was, is := approvalStepIndexes(a.Steps), approvalStepIndexes(b.Steps)
 	for i := range min(len(was), len(is)) {
 		d.withPlace(fmt.Sprintf("%s, step %d", d.place, is[i]+1), func() { d.diffApproval(a.Steps[was[i]].Approval, b.Steps[is[i]].Approval) })
@@ -371,9 +373,9 @@ func (d *differ) diffQuorum(a, b *workflows.Approval) {
 	case len(before) == 0:
 		d.addChange("quorum added: %s", y)
 	case len(roles) == 1 && before[roles[0]] > after[roles[0]]:
-		d.recordChange(weaker, "quorum lowered from %d to %d × %s", before[roles[0]], after[roles[0]], roles[0])
+		d.recordChange(weaker, "quorum for %s lowered from %d to %d", roles[0], before[roles[0]], after[roles[0]])
 	case len(roles) == 1:
-		d.recordChange(weaker, "quorum raised from %d to %d × %s", before[roles[0]], after[roles[0]], roles[0])
+		d.recordChange(weaker, "quorum for %s raised from %d to %d", roles[0], before[roles[0]], after[roles[0]])
 	default:
 		d.recordChange(weaker, "quorum changed from %s to %s", x, y)
 	}
@@ -383,9 +385,9 @@ func describeQuorum(list []*workflows.Seat) string {
 	n := seatsByRole(list)
 	var parts []string
 	for _, role := range unionKeys(n, nil) {
-		parts = append(parts, fmt.Sprintf("%d × %s", n[role], role))
+		parts = append(parts, fmt.Sprintf("%s from %s", render.Count(n[role], "approval"), role))
 	}
-	return strings.Join(parts, " and ")
+	return render.And(parts)
 }
 
 // seatsByRole counts the required approvers of each role.

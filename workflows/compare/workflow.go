@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -25,14 +27,14 @@ func (d *differ) diffWorkflow(a, b *workflows.Workflow) {
 	d.reportBypassedSafeguards(a, b)
 	d.diffFinally(a.Spec.Finally, b.Spec.Finally)
 	pairByKey(a.Spec.Notify, b.Spec.Notify, func(n *workflows.NotifyRule) string {
-		return n.Channel + "\x00" + formatValue(n.When) + "\x00" + n.Template
+		return n.Channel + "\x00" + fullValue(n.When) + "\x00" + n.Template
 	},
 		func(_, _ *workflows.NotifyRule) {},
 		func(n *workflows.NotifyRule) { d.addChange("notifies %s when %s", n.Channel, formatValue(n.When)) },
 		func(n *workflows.NotifyRule) {
 			d.addChange("no longer notifies %s when %s", n.Channel, formatValue(n.When))
 		})
-	pairByKey(a.Spec.Invariants, b.Spec.Invariants, func(i *workflows.Invariant) string { return formatValue(i.Never) },
+	pairByKey(a.Spec.Invariants, b.Spec.Invariants, func(i *workflows.Invariant) string { return fullValue(i.Never) },
 		func(_, _ *workflows.Invariant) {},
 		func(i *workflows.Invariant) { d.addChange("invariant added: never %s", formatValue(i.Never)) },
 		func(i *workflows.Invariant) { d.addWeakening("invariant removed: never %s", formatValue(i.Never)) })
@@ -82,7 +84,7 @@ func (d *differ) diffInput(a, b *workflows.Input) {
 func formatValues(values []any) []string {
 	out := make([]string, len(values))
 	for i, v := range values {
-		out[i] = formatValue(v)
+		out[i] = fullValue(v)
 	}
 	return out
 }
@@ -229,9 +231,9 @@ func (d *differ) diffTransitions(a, b *workflows.State) {
 		moved[m] = append(moved[m], o)
 	}
 	for _, m := range order {
-		d.addChange("on %s, goes %s (previously %s)", joinWithAnd(moved[m]), m.to, m.from)
+		d.addChange("on %s, goes %s (previously %s)", render.And(moved[m]), m.to, m.from)
 	}
-	key := func(e *workflows.EventArm) string { return e.Event + "\x00" + formatValue(e.When) + "\x00" + e.To }
+	key := func(e *workflows.EventArm) string { return e.Event + "\x00" + fullValue(e.When) + "\x00" + e.To }
 	pairByKey(a.Events, b.Events, key, func(_, _ *workflows.EventArm) {},
 		func(e *workflows.EventArm) {
 			d.addChange("on event %s%s, goes to %s", e.Event, describeCondition(e.When), e.To)
@@ -265,7 +267,7 @@ func describeNextState(s *workflows.State, outcome string) string {
 		}
 		switch only := arm.OutcomesOf(); {
 		case only == nil:
-			parts = append(parts, "to "+arm.To+" when "+formatValue(arm.When))
+			parts = append(parts, "to "+arm.To+" when "+fullValue(arm.When))
 		case slices.Contains(only, outcome):
 			return strings.Join(append(parts, "to "+arm.To), ", else ")
 		}
@@ -288,7 +290,7 @@ func (d *differ) reportBypassedSafeguards(a, b *workflows.Workflow) {
 			}
 		}
 		if len(open) > 0 {
-			d.addWeakening("%s can be reached without %s", joinWithAnd(open), g.Name)
+			d.addWeakening("%s can be reached without %s", render.And(open), g.Name)
 		}
 	}
 }

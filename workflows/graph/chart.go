@@ -13,6 +13,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 )
@@ -261,11 +263,7 @@ func sanitizeLabel(s string, limit int) string {
 		}
 		return r
 	}, s)
-	s = strings.Join(strings.Fields(s), " ")
-	if r := []rune(s); len(r) > limit {
-		return strings.TrimRight(string(r[:limit-1]), " ") + "…"
-	}
-	return s
+	return render.Truncate(strings.Join(strings.Fields(s), " "), limit)
 }
 
 // Trace is the path that a run has taken. The zero value means no run.

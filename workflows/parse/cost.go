@@ -413,7 +413,7 @@ func stringSizeLimits() cel.EnvOption {
 				}
 				limited := func(args ...ref.Val) ref.Val {
 					if length(args) > maxResultStringBytes {
-						return types.NewErr("%s() would make a text that is too long", name)
+						return types.NewErr("the result of %s() would be too long", name)
 					}
 					if b.Binary != nil {
 						return b.Binary(args[0], args[1])

@@ -75,7 +75,7 @@ func evalTemplateNode(ctx context.Context, scope map[string]any, part any) (any,
 				return nil, err
 			}
 			if b.Len() > maxInterpolatedBytes {
-				return nil, fmt.Errorf("the text grows longer than %d bytes", maxInterpolatedBytes)
+				return nil, fmt.Errorf("the interpolated string is longer than %d bytes", maxInterpolatedBytes)
 			}
 		}
 		return b.String(), nil

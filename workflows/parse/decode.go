@@ -88,7 +88,7 @@ func (d *decoder) warnAccidentalComment(n *yaml.Node, path string, inExpression 
 	open := strings.Count(n.Value, "${{") > strings.Count(n.Value, "}}") ||
 		inExpression && (strings.Count(n.Value, `"`)%2 == 1 || strings.Count(n.Value, "'")%2 == 1)
 	if open || accidentalCommentPattern.MatchString(rest) {
-		d.warnAt(n, path, "cut-off", fmt.Sprintf("the value is cut off at %s, which YAML treats as a comment", truncateBytes(rest, 30)), "quote the whole value")
+		d.warnAt(n, path, "cut-off", fmt.Sprintf("the value is cut off at %s, which YAML treats as a comment", abbreviate(rest, 30)), "quote the whole value")
 	}
 }
 

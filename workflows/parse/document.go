@@ -10,6 +10,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"go.yaml.in/yaml/v4"
 
 	"github.com/penstock-cd/penstock/workflows"
@@ -335,7 +337,7 @@ func yamlKeys(t reflect.Type) (names []string) {
 
 func (d *decoder) decodeStruct(at, n *yaml.Node, v reflect.Value, path string) {
 	if n.Kind != yaml.MappingNode {
-		d.reportWrongType(at, n, path, "a mapping with "+joinWithAnd(yamlKeys(v.Type())), "")
+		d.reportWrongType(at, n, path, "a mapping with "+render.And(yamlKeys(v.Type())), "")
 		return
 	}
 	known := keys.Of(v.Type())
@@ -416,12 +418,4 @@ func suggestOr(word string, known []string, fallback string) string {
 		return "did you mean " + near + "?"
 	}
 	return fallback
-}
-
-// joinWithAnd formats a list as "a, b and c".
-func joinWithAnd(words []string) string {
-	if len(words) < 2 {
-		return strings.Join(words, "")
-	}
-	return strings.Join(words[:len(words)-1], ", ") + " and " + words[len(words)-1]
 }

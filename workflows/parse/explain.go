@@ -58,7 +58,7 @@ func (p *program) Explain(ctx context.Context, scope map[string]any, open ...str
 		out.Value = abbreviateValue(toJSONValue(out.Value), 0)
 	}
 	if err != nil {
-		out.Value, out.Error = nil, truncateBytes(err.Error(), maxPartSource)
+		out.Value, out.Error = nil, abbreviate(err.Error(), maxPartSource)
 	}
 	if details != nil && details.State() != nil {
 		out.Parts = e.subexpressions(details.State(), v)
@@ -147,10 +147,10 @@ func (w *subexprCollector) addPart(e ast.Expr, bound []string, depth int) bool {
 		return false
 	}
 	w.seen[source] = true
-	part := workflows.SubExpr{Source: truncateBytes(source, maxPartSource), Depth: depth}
+	part := workflows.SubExpr{Source: abbreviate(source, maxPartSource), Depth: depth}
 	value, err := toGoValue(v)
 	if err != nil {
-		part.Error = truncateBytes(err.Error(), maxPartSource)
+		part.Error = abbreviate(err.Error(), maxPartSource)
 	} else {
 		part.Value = abbreviateValue(toJSONValue(value), 0)
 	}
@@ -240,7 +240,7 @@ func (e *explainer) residual(ctx context.Context, scope map[string]any, open []s
 	if err != nil {
 		return ""
 	}
-	return truncateBytes(source, 4*maxPartSource)
+	return abbreviate(source, 4*maxPartSource)
 }
 
 // inlineKnownValues replaces names with their values if those are known and short.
@@ -328,7 +328,7 @@ func shortLiteral(factory ast.ExprFactory, id int64, v any) (ast.Expr, bool) {
 func abbreviateValue(v any, depth int) any {
 	switch x := v.(type) {
 	case string:
-		return truncateBytes(x, maxPartText)
+		return abbreviate(x, maxPartText)
 	case time.Time, time.Duration:
 		return toJSONValue(v)
 	case []any:
@@ -353,7 +353,7 @@ func abbreviateValue(v any, depth int) any {
 				out["…"] = fmt.Sprintf("and %d more", len(x)-i)
 				break
 			}
-			out[truncateBytes(key, maxPartText)] = abbreviateValue(x[key], depth+1)
+			out[abbreviate(key, maxPartText)] = abbreviateValue(x[key], depth+1)
 		}
 		return out
 	}

@@ -360,7 +360,7 @@ func (in *exprLinter) errorAt(e ast.Expr, code, message, hint string) {
 func (in *exprLinter) checkTimezone(e ast.Expr) {
 	if name, ok := stringLiteral(e); ok {
 		if _, err := loadNamedZone(name); err != nil {
-			in.errorAt(e, "unknown-timezone", fmt.Sprintf("unknown time zone %q", truncateBytes(name, 64)), "use an IANA name, such as Europe/Helsinki or UTC")
+			in.errorAt(e, "unknown-timezone", fmt.Sprintf("unknown time zone %q", abbreviate(name, 64)), "use an IANA name, such as Europe/Helsinki or UTC")
 		}
 	}
 }

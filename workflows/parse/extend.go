@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"go.yaml.in/yaml/v4"
 
 	"github.com/penstock-cd/penstock/workflows"
@@ -242,7 +244,7 @@ func collectProblems(units []*documentUnit) (problems []workflows.Problem) {
 		if len(names) > 3 {
 			names = append(names[:2:2], fmt.Sprintf("%d others", len(names)-2))
 		}
-		problems[i].Message += " (in " + joinWithAnd(names) + ")"
+		problems[i].Message += " (in " + render.And(names) + ")"
 	}
 	return problems
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"cel.dev/cel-go/cel"
 	"cel.dev/cel-go/common/ast"
 	"cel.dev/cel-go/common/operators"
@@ -74,7 +76,7 @@ func average(list ref.Val) ref.Val {
 	}
 	n := list.(traits.Sizer).Size().(types.Int)
 	if n == 0 {
-		return types.NewErr("math.average() of an empty list")
+		return types.NewErr("math.average() requires a non-empty list")
 	}
 	return total / types.Double(n)
 }
@@ -102,7 +104,7 @@ func newVersion(text string) (version, error) {
 	v := "v" + strings.TrimPrefix(text, "v")
 	core, _, _ := strings.Cut(v, "+")
 	if !semver.IsValid(v) || semver.Canonical(v) != core {
-		return "", fmt.Errorf("%q is no semantic version such as 1.2.3 or 2.0.0-rc.1", truncateBytes(text, 64))
+		return "", fmt.Errorf("%q is not a valid semantic version (examples: 1.2.3, 2.0.0-rc.1)", abbreviate(text, 64))
 	}
 	return version(v), nil
 }
@@ -127,7 +129,7 @@ func (v version) ConvertToNative(t reflect.Type) (any, error) {
 	if t.Kind() == reflect.String {
 		return v.Value(), nil
 	}
-	return nil, fmt.Errorf("a version cannot become %v", t)
+	return nil, fmt.Errorf("cannot convert a version to %v", t)
 }
 
 func (v version) ConvertToType(t ref.Type) ref.Val {
@@ -139,7 +141,7 @@ func (v version) ConvertToType(t ref.Type) ref.Val {
 	case types.TypeType.TypeName():
 		return semverType
 	}
-	return types.NewErr("a version cannot become %s", t.TypeName())
+	return types.NewErr("cannot convert a version to %s", t.TypeName())
 }
 
 // component returns the major (0), minor (1) or patch (2) number.
@@ -149,7 +151,7 @@ func (v version) component(i int) ref.Val {
 	core, _, _ = strings.Cut(core, "-")
 	n, err := strconv.ParseInt(strings.Split(core, ".")[i], 10, 64)
 	if err != nil {
-		return types.NewErr("a number of the version %s is too large", truncateBytes(core, 64))
+		return types.NewErr("version %s has a component that is too large", abbreviate(core, 64))
 	}
 	return types.Int(n)
 }
@@ -203,16 +205,13 @@ func typedUnaryBinding[T ref.Val](f func(T) ref.Val) cel.OverloadOpt {
 	})
 }
 
-// truncateBytes truncates text to at most limit bytes at a character boundary and
-// appends an ellipsis.
-func truncateBytes(text string, limit int) string {
+// abbreviate truncates text to limit bytes and marks the cut with an ellipsis. Runs
+// store the result in their explanations, so the cut must not move.
+func abbreviate(text string, limit int) string {
 	if len(text) <= limit {
 		return text
 	}
-	for limit > 0 && text[limit]&0xC0 == 0x80 {
-		limit--
-	}
-	return text[:limit] + "…"
+	return render.TruncateBytes(text, limit) + "…"
 }
 
 // timezoneOverloads maps the CEL timestamp accessors to their time zone overloads:
@@ -290,5 +289,5 @@ func loadNamedZone(name string) (*time.Location, error) {
 	if loc, err := workflows.Zone(name); err == nil && name != "" && name != "Local" {
 		return loc, nil
 	}
-	return nil, fmt.Errorf("there is no time zone %q", truncateBytes(name, 64))
+	return nil, fmt.Errorf("unknown time zone %q", abbreviate(name, 64))
 }

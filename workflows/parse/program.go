@@ -51,7 +51,7 @@ func newProgram(in *typedEnv, checked *cel.Ast) *program {
 // failingProgram returns a program that always fails, for an expression that does
 // not compile.
 func failingProgram(in *typedEnv) *program {
-	err := errors.New("this version of Penstock cannot read the expression")
+	err := errors.New("this version of Penstock cannot compile the expression")
 	return &program{env: in, plan: func() (plannedProgram, error) { return plannedProgram{}, err }, loadExplainer: func() (*explainer, error) { return nil, err }}
 }
 
@@ -99,7 +99,7 @@ func toGoValue(v ref.Val) (any, error) {
 		if f := float64(x); !math.IsNaN(f) && !math.IsInf(f, 0) {
 			return f, nil
 		}
-		return nil, fmt.Errorf("%v is not a number that can be stored", float64(x))
+		return nil, fmt.Errorf("the result must be a finite number, got %v", float64(x))
 	case types.String:
 		return string(x), nil
 	case types.Bytes:
@@ -124,7 +124,7 @@ func toGoValue(v ref.Val) (any, error) {
 	case *types.Err:
 		return nil, x
 	case *types.Unknown:
-		return nil, fmt.Errorf("the value is not known")
+		return nil, errors.New("the value is unknown")
 	}
 	return nil, fmt.Errorf("a value of type %s cannot be used here", v.Type().TypeName())
 }
@@ -147,7 +147,7 @@ func toGoMap(m traits.Mapper) (any, error) {
 		k := it.Next()
 		key, ok := k.(types.String)
 		if !ok {
-			return nil, fmt.Errorf("a map with the key %v, which is not text, cannot be stored", k.Value())
+			return nil, fmt.Errorf("map keys must be strings, got %v", k.Value())
 		}
 		v, err := toGoValue(m.Get(k))
 		if err != nil {
