@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // keepAlive sends heartbeats and acts on their verdicts until ctx ends, which
@@ -71,6 +71,8 @@ func (a *attempt) sendHeartbeat(ctx context.Context, deadline time.Time, timeout
 func (a *attempt) setProgress(line string) {
 	const maxLen = 200 // bytes
 	line = strings.ToValidUTF8(strings.Join(strings.Fields(a.blanker.Load().Text(line)), " "), "\uFFFD")
-	line = strutil.Truncate(line, maxLen, "…")
+	if len(line) > maxLen {
+		line = render.TruncateBytes(line, maxLen) + "…"
+	}
 	a.progress.Store(&line)
 }

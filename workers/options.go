@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Options configures a Worker.
@@ -128,5 +128,5 @@ func New(o Options) (*Worker, error) {
 // processes with the same name and across restarts.
 func newWorkerID(name string) string {
 	const maxLen = 150 // bytes; the engine accepts IDs of up to 200
-	return fmt.Sprintf("%s-%d-%08x", strutil.Truncate(name, maxLen, ""), os.Getpid(), rand.Uint32())
+	return fmt.Sprintf("%s-%d-%08x", render.TruncateBytes(name, maxLen), os.Getpid(), rand.Uint32())
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Size limits for a result. Results are stored in records, which must stay
@@ -85,8 +85,10 @@ func sizeOf(m map[string]any) (int, error) {
 	return len(b), err
 }
 
-// truncateMessage returns s as valid UTF-8, cut to maxMessage bytes plus an
-// ellipsis.
+// truncateMessage returns s as valid UTF-8, cut after maxMessage bytes.
 func truncateMessage(s string) string {
-	return strutil.Truncate(strings.ToValidUTF8(s, "\uFFFD"), maxMessage, " …")
+	if s = strings.ToValidUTF8(s, "\uFFFD"); len(s) > maxMessage {
+		return render.TruncateBytes(s, maxMessage) + " …"
+	}
+	return s
 }

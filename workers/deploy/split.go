@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Canary returns a strategy that runs the new release alongside the live one with a
@@ -228,6 +229,6 @@ func startHealthy(ctx context.Context, r *Rollout, name string, n int) (Group, e
 		r.reportLastOutput(name, err)
 		return "", err
 	}
-	r.Progress(fmt.Sprintf("%s healthy after %s", name, formatDuration(time.Since(began))))
+	r.Progress(fmt.Sprintf("%s healthy after %s", name, render.Duration(time.Since(began))))
 	return g, nil
 }

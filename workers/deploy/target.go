@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"context"
-	"time"
 
 	"github.com/penstock-cd/penstock/events"
 )
@@ -89,6 +88,3 @@ func (f *Failure) Error() string { return f.Message }
 // sameArtifact reports whether two artifacts have the same digest. The registry of an
 // image is ignored.
 func sameArtifact(a, b string) bool { return events.ArtifactDigest(a) == events.ArtifactDigest(b) }
-
-// formatDuration rounds and formats a duration for messages.
-func formatDuration(d time.Duration) string { return d.Round(10 * time.Millisecond).String() }

@@ -30,10 +30,10 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/internal/kind"
 	"github.com/penstock-cd/penstock/workers/internal/secret"
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
@@ -164,7 +164,7 @@ func parseResult(out *limitedBuffer) (result events.Result, hasOutcome bool, pro
 
 func excerpt(text []byte) string {
 	const maxLen = 80
-	return fmt.Sprintf("%q", strings.ToValidUTF8(strutil.Truncate(string(text), maxLen, "…"), "?"))
+	return fmt.Sprintf("%q", strings.ToValidUTF8(render.Truncate(string(text), maxLen), "?"))
 }
 
 // limitedBuffer stores up to maxResult bytes.

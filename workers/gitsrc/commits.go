@@ -9,7 +9,7 @@ import (
 	"unicode"
 
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Limits on the reported list of new commits.
@@ -105,8 +105,5 @@ func oneLine(s string) string {
 		}
 		return r
 	}, strings.ToValidUTF8(s, "?")))
-	if runes := []rune(s); len(runes) > maxSubject {
-		return strutil.Truncate(s, len(string(runes[:maxSubject-1])), "…")
-	}
-	return s
+	return render.Truncate(s, maxSubject)
 }

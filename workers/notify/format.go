@@ -6,7 +6,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // limits holds a service's maximum title and text lengths, in the units that the
@@ -74,7 +74,7 @@ func truncate(text string, length int, units func(rune) int) string {
 			end = i
 		}
 		if used += units(r); used > length {
-			text = strutil.Truncate(text, end, "")
+			text = render.TruncateBytes(text, end)
 			if i := strings.LastIndexAny(text, " \n"); i > 0 && end-i <= maxWordTrim {
 				text = text[:i]
 			}

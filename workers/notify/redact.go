@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // redactor removes every part of a URL from a string.
@@ -81,5 +81,5 @@ func (r *redactor) clean(text string) string {
 	for strings.Contains(text, redacted+redacted) {
 		text = strings.ReplaceAll(text, redacted+redacted, redacted)
 	}
-	return strutil.Truncate(text, 300, "…")
+	return render.Truncate(text, 300)
 }

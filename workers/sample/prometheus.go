@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workers/internal/kind"
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // prometheus runs an instant query against a Prometheus-compatible server.
@@ -150,5 +150,5 @@ func parseInstantResult(form string, result json.RawMessage) (float64, error) {
 
 func formatLabels(m map[string]string) string {
 	text, _ := json.Marshal(m) // strings always encode
-	return strutil.Truncate(string(text), maxQuoted, "…")
+	return render.Truncate(string(text), maxQuoted)
 }

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
@@ -151,5 +151,5 @@ func sanitizeLine(text string) string {
 		}
 		return r
 	}, proc.Plain(strings.ToValidUTF8(text, "\ufffd")))), " ")
-	return strutil.Truncate(text, 300, "…")
+	return render.Truncate(text, 300)
 }

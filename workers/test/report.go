@@ -3,7 +3,7 @@ package test
 import (
 	"strings"
 
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // maxNames limits the test names in a result, which is stored forever.
@@ -20,7 +20,7 @@ func (r *report) fail(name string) {
 	r.failed++
 	if len(r.failures) < maxNames {
 		const maxLength = 300
-		r.failures = append(r.failures, strings.ToValidUTF8(strutil.Truncate(name, maxLength, ""), ""))
+		r.failures = append(r.failures, strings.ToValidUTF8(render.TruncateBytes(name, maxLength), ""))
 	}
 }
 

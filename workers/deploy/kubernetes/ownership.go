@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workers/deploy"
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // Labels and annotations of deployed objects.
@@ -30,7 +30,7 @@ var invalidLabelChars = regexp.MustCompile(`[^A-Za-z0-9_.-]+`)
 // labelValue converts text to a valid label value.
 func labelValue(text string) string {
 	text = invalidLabelChars.ReplaceAllString(text, "-")
-	return strings.Trim(strutil.Truncate(text, 63, ""), "-_.")
+	return strings.Trim(render.TruncateBytes(text, 63), "-_.")
 }
 
 // setOwnership annotates an object with its owning environment, and the run and

@@ -255,7 +255,8 @@ func (x *clusterDeployment) waitForRouteAccepted(ctx context.Context, o *object)
 			for _, name := range []string{"Accepted", "ResolvedRefs"} {
 				if c := findCondition(p, name); c["status"] != "True" || c["observedGeneration"] != existing.GetGeneration() {
 					taken = false
-					why = cmp.Or(fmt.Sprint(c["message"]), why)
+					message, _ := c["message"].(string)
+					why = cmp.Or(message, why)
 				}
 			}
 		}

@@ -15,13 +15,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/deploy"
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // releaseState is an environment's live release, and an optional canary (Beside)
@@ -68,7 +69,7 @@ var invalidNameChars = regexp.MustCompile(`[^a-z0-9]+`)
 // environment.
 func objectNamePrefix(environment string) string {
 	name := strings.Trim(invalidNameChars.ReplaceAllString(strings.ToLower(environment), "-"), "-")
-	return "penstock-" + strutil.Truncate(name, 100, "")
+	return "penstock-" + render.TruncateBytes(name, 100)
 }
 
 func (s envScope) recordKey(namespace string) objectKey {

@@ -11,10 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workers/deploy"
 	"github.com/penstock-cd/penstock/workers/deploy/internal/host"
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // A live instance that exits is restarted with exponential backoff.
@@ -216,7 +216,7 @@ func (g *group) waitInstanceHealthy(ctx context.Context, in *instance, to deploy
 		g.mu.Unlock()
 		err := awaitHealth(ctx, p, g.release.Settings)
 		if err == nil {
-			to.Note(fmt.Sprintf("%s %s healthy after %s", g.id, p, time.Since(p.Started()).Round(10*time.Millisecond)))
+			to.Note(fmt.Sprintf("%s %s healthy after %s", g.id, p, render.Duration(time.Since(p.Started()))))
 			return nil
 		}
 		if ctx.Err() != nil || serving || try == maxStartAttempts || !p.Unlucky() {
@@ -277,8 +277,7 @@ func lastLines(text string, n int) string {
 	lines := strings.Split(strings.TrimSpace(text), "\n")
 	last := strings.Join(lines[max(0, len(lines)-n):], " | ")
 	if len(last) > 500 {
-		dropped := strutil.Truncate(last, len(last)-500, "")
-		last = "…" + strings.ToValidUTF8(last[len(dropped):], "")
+		last = "…" + strings.ToValidUTF8(last[len(last)-500:], "")
 	}
 	return last
 }

@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/penstock-cd/penstock/events/render"
+
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
@@ -21,7 +23,6 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/internal/files"
-	"github.com/penstock-cd/penstock/workers/internal/strutil"
 )
 
 // Error codes.
@@ -132,7 +133,7 @@ func Failed(r Reference, err error) error {
 func errorSummary(e *transport.Error) string {
 	for _, d := range e.Errors {
 		if text := strings.Join(strings.Fields(d.Message), " "); text != "" {
-			return strutil.Truncate(text, 200, "")
+			return render.TruncateBytes(text, 200)
 		}
 	}
 	return fmt.Sprintf("status %d", e.StatusCode)
