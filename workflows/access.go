@@ -7,9 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/penstock-cd/penstock/events/render"
-
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Question asks whether a user or a source may perform an action on a resource.

@@ -6,9 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/penstock-cd/penstock/events/render"
-
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // KeptFrom returns why a worker pool rejects a task, or "" if it accepts it. A pool

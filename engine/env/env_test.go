@@ -305,28 +305,28 @@ func TestStepEvent_MatchesTriggers(t *testing.T) {
 		started       map[string]record.Values
 		reason        string
 	}{
-		{"all that match", cloudEventJSON("com.acme.merged.x", `{"branch":"main","sha":"abc","channel":"beta","count":3}`), events.EventMatched,
+		{"all matching triggers", cloudEventJSON("com.acme.merged.x", `{"branch":"main","sha":"abc","channel":"beta","count":3}`), events.EventMatched,
 			map[string]record.Values{"release": {"commit": "abc", "channel": "beta", "count": int64(3)}, "audit": {"sha": "abc"}}, "release, trigger 1 (com.acme.merged.*) starts run"},
-		{"what is missing takes the default", cloudEventJSON("com.acme.merged.x", `{"branch":"main","sha":"abc"}`), events.EventMatched,
+		{"missing input uses its default", cloudEventJSON("com.acme.merged.x", `{"branch":"main","sha":"abc"}`), events.EventMatched,
 			map[string]record.Values{"release": {"commit": "abc"}, "audit": {"sha": "abc"}}, ""},
-		{"what is missing without a default", cloudEventJSON("com.acme.tagged", `{}`), events.EventMatched,
-			map[string]record.Values{"audit": {}}, `release, trigger 2 (com.acme.tagged): workflow release: input "commit" (string) is missing`},
-		{"an input of the wrong shape", cloudEventJSON("com.acme.tagged", `{"sha":"XYZ"}`), events.EventMatched,
+		{"missing input without a default", cloudEventJSON("com.acme.tagged", `{}`), events.EventMatched,
+			map[string]record.Values{"audit": {}}, `release, trigger 2 (com.acme.tagged): cannot start release: input "commit" is required (string)`},
+		{"input does not match its pattern", cloudEventJSON("com.acme.tagged", `{"sha":"XYZ"}`), events.EventMatched,
 			map[string]record.Values{"audit": {"sha": "XYZ"}}, "does not match the pattern"},
-		{"an input that errs takes no default", cloudEventJSON("com.acme.merged.x", `{"branch":"main","sha":"abc","count":"many"}`), events.EventMatched,
-			map[string]record.Values{"audit": {"sha": "abc"}}, `input "count" cannot be evaluated`},
-		{"a condition that does not hold", cloudEventJSON("com.acme.merged.x", `{"branch":"dev","sha":"abc"}`), events.EventMatched,
-			map[string]record.Values{"audit": {"sha": "abc"}}, `its condition does not hold: event.data.branch == "main"`},
-		{"a condition that errs", cloudEventJSON("com.acme.merged.x", `{"sha":"abc"}`), events.EventMatched,
-			map[string]record.Values{"audit": {"sha": "abc"}}, "its condition cannot be evaluated"},
+		{"input error does not use the default", cloudEventJSON("com.acme.merged.x", `{"branch":"main","sha":"abc","count":"many"}`), events.EventMatched,
+			map[string]record.Values{"audit": {"sha": "abc"}}, `cannot evaluate input "count"`},
+		{"false condition", cloudEventJSON("com.acme.merged.x", `{"branch":"dev","sha":"abc"}`), events.EventMatched,
+			map[string]record.Values{"audit": {"sha": "abc"}}, `its condition is false: event.data.branch == "main"`},
+		{"condition error", cloudEventJSON("com.acme.merged.x", `{"sha":"abc"}`), events.EventMatched,
+			map[string]record.Values{"audit": {"sha": "abc"}}, "cannot evaluate its condition"},
 		{"nothing matches", cloudEventJSON("org.other", `{}`), events.EventIgnored, nil, "no workflow has a trigger for events of type org.other"},
-		{"no CloudEvent", `{"specversion":"0.3"}`, events.EventRefused, nil, "not a CloudEvent"},
-		{"a number that there is not", cloudEventJSON("com.acme.tagged", `{"sha":1e999}`), events.EventRefused, nil, "cannot be evaluated"},
+		{"not a CloudEvent", `{"specversion":"0.3"}`, events.EventRefused, nil, "not a CloudEvent"},
+		{"infinite number", cloudEventJSON("com.acme.tagged", `{"sha":1e999}`), events.EventRefused, nil, "must be a finite number"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			tr, e := publishEvent(t, cat, c.event)
 			if tr.Events[0].Type != c.wantEventType {
-				t.Errorf("told %s: %v, want %s", tr.Events[0].Type, e.Reasons, c.wantEventType)
+				t.Errorf("emitted %s: %v, want %s", tr.Events[0].Type, e.Reasons, c.wantEventType)
 			}
 			if !strings.Contains(strings.Join(e.Reasons, "\n"), c.reason) {
 				t.Errorf("the reasons are %q, want %q", e.Reasons, c.reason)
@@ -432,7 +432,7 @@ func TestStepEvent_SignalsListeningRuns(t *testing.T) {
 	tr := env.StepEvent(testCatalog(t), nil, 1, record.Input{Kind: record.InEvent, By: "event:git", Event: raw, Listening: []string{"r1", "r2"}}, 1)
 	e := tr.State.(*env.Event)
 	if tr.Events[0].Type != events.EventMatched || len(e.Outbox) != 1 || len(e.Messages()) != 1 ||
-		!strings.Contains(strings.Join(e.Reasons, "\n"), "2 runs listen for it and are told: r1, r2") {
+		!strings.Contains(strings.Join(e.Reasons, "\n"), "delivered to 2 runs listening for it: r1, r2") {
 		t.Fatalf("%+v", e)
 	}
 	answer := func(v int64, status string) *env.Event {

@@ -41,7 +41,7 @@ func TestFlag_OffServesNoUsers(t *testing.T) {
 	order := func(id, kind, by string) env.Transition {
 		return l.applyInput(record.Input{ID: id, Kind: kind, By: by, Hold: &events.HoldEnvironment{ID: id, Reason: "payments fail"}})
 	}
-	if a := order("1", record.InFlagOff, "ana").Answer; a.Code != events.CodeDenied || a.Reason != "ana may not switch off the flag new-checkout@production" {
+	if a := order("1", record.InFlagOff, "ana").Answer; a.Code != events.CodeDenied || a.Reason != "ana is not allowed to turn off flag new-checkout@production" {
 		t.Errorf("%+v", a)
 	}
 	tr := order("2", record.InFlagOff, "jonas")
@@ -53,7 +53,7 @@ func TestFlag_OffServesNoUsers(t *testing.T) {
 	if told := l.lastStatusMessage(); told.Off != off || !told.Open {
 		t.Errorf("the run that releases it is told %+v", told)
 	}
-	if a := order("4", record.InFlagOff, "jonas").Answer; a.Reason != "the flag new-checkout is off already: "+off {
+	if a := order("4", record.InFlagOff, "jonas").Answer; a.Reason != "flag new-checkout is already off: "+off {
 		t.Errorf("%+v", a)
 	}
 	expectStatus(t, l.setFlagPercentage("a", 1, 10), events.StatusApplied, true)

@@ -236,7 +236,7 @@ func TestSchedule_MissedTimesFireOnce(t *testing.T) {
 	c.now = c.now.AddDate(0, 2, 0)
 	c.applyInput(record.Input{Kind: record.InTimer})
 	if len(c.state.Outbox) != 1 || c.state.Outbox[0].Input.Start.Inputs["at"] != "2027-05-04T23:00:00Z" ||
-		!strings.Contains(strings.Join(c.state.Reasons, "\n"), "no engine ran at its times since 2027-03-08T00:00:00Z") {
+		!strings.Contains(strings.Join(c.state.Reasons, "\n"), "missed its scheduled times since 2027-03-08T00:00:00Z") {
 		t.Errorf("%+v\n%v", c.state.Outbox, c.state.Reasons)
 	}
 	if tr := c.applyInput(record.Input{Kind: record.InTimer}); tr.Record {

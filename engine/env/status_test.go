@@ -164,7 +164,7 @@ func TestEnvironment_RuleBlockedSubscriberGetsOnlyDefinitionChanges(t *testing.T
 func TestHold_ExpiresOrIsRemoved(t *testing.T) {
 	l := newWindowedEnv(t, "").setTime("2026-01-05T10:00:00Z")
 	tr := l.placeHold("1", "ana", "", time.Time{})
-	if tr.Answer.Code != events.CodeDenied || tr.Answer.Reason != "ana may not hold the environment production" || tr.Events[0].Type != events.CommandRefused {
+	if tr.Answer.Code != events.CodeDenied || tr.Answer.Reason != "ana is not allowed to place a hold on environment production" || tr.Events[0].Type != events.CommandRefused {
 		t.Errorf("%+v", tr)
 	}
 	expectStatus(t, l.placeHold("2", "jonas", "", mustParseTime(t, "2026-01-05T09:00:00Z")), events.StatusRefused, true)
@@ -176,7 +176,7 @@ func TestHold_ExpiresOrIsRemoved(t *testing.T) {
 	l.requestLock("a")
 	l.expectMessages("a closed: held by jonas: a migration until Mon 11:00")
 	tr = l.setTime("2026-01-05T11:00:00Z").fireTimer()
-	if tr.Events[0].Type != events.EnvironmentUnheld || !strings.Contains(tr.Events[0].Data.Reason, "its time is over") {
+	if tr.Events[0].Type != events.EnvironmentUnheld || !strings.Contains(tr.Events[0].Data.Reason, "the hold by jonas expired") {
 		t.Errorf("%+v", tr.Events)
 	}
 	l.expectMessages("a is granted 1")
@@ -378,8 +378,8 @@ func TestEnvironment_CommandFloodIsBoundedAndUnlockStillWorks(t *testing.T) {
 	for i := range 1000 {
 		order(i, "bot")
 	}
-	if a := order(1000, "bot"); a.Status != events.StatusBusy || !strings.Contains(a.Reason, "100 of them by bot") {
-		t.Errorf("somebody who floods it is answered %+v", a)
+	if a := order(1000, "bot"); a.Status != events.StatusBusy || !strings.Contains(a.Reason, "100 of them from bot") {
+		t.Errorf("the user over the limit got %+v", a)
 	}
 	for i := range 1000 {
 		order(2000+i, fmt.Sprint("bot", i%10))

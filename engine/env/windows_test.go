@@ -78,7 +78,7 @@ func TestLookAt_OpenAndClosed(t *testing.T) {
 		{"not before the first day", fridays("2026-02-04"), "2026-01-10T12:00:00Z", "", "2026-02-06T00:00:00Z"},
 		{"not on a day that is left out", fridays("2026-01-02", "2026-01-16", "2026-01-30"), "2026-01-03T12:00:00Z", "", "2026-02-13T00:00:00Z"},
 		{"never again", &workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "2026-01-01", To: "2030-01-01"}}}, "2026-01-05T00:00:00Z", "no reason is given", ""},
-		{"a zone that there is not", &workflows.Windows{Timezone: "Mars/Base"}, "2026-01-05T00:00:00Z", `its windows cannot be read: there is no time zone "Mars/Base"`, ""},
+		{"unknown time zone", &workflows.Windows{Timezone: "Mars/Base"}, "2026-01-05T00:00:00Z", `its windows cannot be read: unknown time zone "Mars/Base"; use a name such as Europe/Helsinki`, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := env.LookAt(c.windows, mustParseTime(t, c.at))
@@ -102,17 +102,17 @@ func TestCheckWindows_InvalidWindows(t *testing.T) {
 		windows workflows.Windows
 		want    string
 	}{
-		{workflows.Windows{Timezone: "Nowhere"}, "no time zone"},
-		{workflows.Windows{Allow: []*workflows.AllowWindow{{From: "9am"}}}, "no time of the day"},
-		{workflows.Windows{Allow: []*workflows.AllowWindow{{Days: []string{"funday"}}}}, "there is no day"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "soon", To: "2026-01-01"}}}, "no day such as"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "2026-01-02", To: "2026-01-01"}}}, "before it begins"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=WEEKLY"}}}, "needs for"},
+		{workflows.Windows{Timezone: "Nowhere"}, "unknown time zone"},
+		{workflows.Windows{Allow: []*workflows.AllowWindow{{From: "9am"}}}, "not a time of day"},
+		{workflows.Windows{Allow: []*workflows.AllowWindow{{Days: []string{"funday"}}}}, "unknown day"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "soon", To: "2026-01-01"}}}, "not a date such as"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "2026-01-02", To: "2026-01-01"}}}, "before it starts"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=WEEKLY"}}}, "needs a duration in for"},
 		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=HOURLY", For: day}}}, "daily, weekly, monthly or yearly"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=DAILY;COUNT=3", For: day}}}, "has no COUNT"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=DAILY;BYHOUR=3", For: day}}}, "beginning of its day"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "whenever", For: day}}}, "cannot be read"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "2026-01-01", To: "2026-01-02", RRule: "FREQ=DAILY", For: day}}}, "not both"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=DAILY;COUNT=3", For: day}}}, "COUNT is not supported"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=DAILY;BYHOUR=3", For: day}}}, "start at midnight"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "whenever", For: day}}}, "cannot parse rrule"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "2026-01-01", To: "2026-01-02", RRule: "FREQ=DAILY", For: day}}}, "either from and to, or rrule and for"},
 	} {
 		err := env.CheckWindows(&c.windows)
 		if err == nil || !strings.Contains(err.Error(), c.want) {

@@ -20,7 +20,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-var update = flag.Bool("update", false, "write the archive of the first version anew, which only a test of it may need")
+var update = flag.Bool("update", false, "rewrite the format 1 archive in testdata")
 
 const testDefinitions = `apiVersion: penstock/v1
 kind: Workflow
@@ -124,13 +124,13 @@ func mustVerify(t testing.TB, p []byte, trusted ...string) *Report {
 func TestVerify_ValidArchive(t *testing.T) {
 	p := mustWrite(t, approvedRunEvidence(t, "li"), signingKey)
 	r := mustVerify(t, p, encodePublicKey(signingKey))
-	if !r.OK || !strings.Contains(strings.Join(r.Holds, "\n"), "2 records follow each other") || r.Run != "r1" || r.By != "aino" {
+	if !r.OK || !strings.Contains(strings.Join(r.Holds, "\n"), "2 records form an unbroken chain") || r.Run != "r1" || r.By != "aino" {
 		t.Errorf("%+v", r)
 	}
-	if text := strings.Join(r.Unproven, "\n"); !strings.Contains(text, "made all of this anew") && !strings.Contains(text, "make all of this anew") || !strings.Contains(text, "in other runs") || !strings.Contains(text, "clock") {
+	if text := strings.Join(r.Unproven, "\n"); !strings.Contains(text, "did not recreate these records") || !strings.Contains(text, "in other runs") || !strings.Contains(text, "clock") {
 		t.Errorf("it does not say what it cannot prove: %s", text)
 	}
-	if r := mustVerify(t, p); !r.OK || !strings.Contains(strings.Join(r.Unproven, "\n"), "whose key that is") {
+	if r := mustVerify(t, p); !r.OK || !strings.Contains(strings.Join(r.Unproven, "\n"), "who owns that key") {
 		t.Errorf("without a key that is trusted: %+v", r)
 	}
 	files, _, err := readZip(p)
@@ -143,7 +143,7 @@ func TestVerify_ValidArchive(t *testing.T) {
 			t.Errorf("the page has %q of a user", bad)
 		}
 	}
-	for _, want := range []string{"li decided: approved", "&lt;b&gt;good&lt;/b&gt;", "managers: ana, li", "= true"} {
+	for _, want := range []string{"li approved", "&lt;b&gt;good&lt;/b&gt;", "managers: ana, li", "= true"} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page does not say %q:\n%s", want, page)
 		}
@@ -236,10 +236,10 @@ func TestVerify_DetectsForgery(t *testing.T) {
 	last := &e.Records["r1"][1]
 	*last = bytes.ReplaceAll(*last, []byte(`"value":true`), []byte(`"value":null`))
 	e.Runs[0].Head = record.Hash(*last)
-	if r := mustVerify(t, mustWrite(t, e, forger)); r.OK || !strings.Contains(strings.Join(r.Problems, "\n"), "decided again, its decisions differ") {
+	if r := mustVerify(t, mustWrite(t, e, forger)); r.OK || !strings.Contains(strings.Join(r.Problems, "\n"), "the replay differs in its decisions") {
 		t.Errorf("a changed decision: %+v", r)
 	}
-	if r := mustVerify(t, mustWrite(t, approvedRunEvidence(t, "li"), forger), encodePublicKey(signingKey)); r.OK || !strings.Contains(strings.Join(r.Problems, "\n"), "none of those that you trust") {
+	if r := mustVerify(t, mustWrite(t, approvedRunEvidence(t, "li"), forger), encodePublicKey(signingKey)); r.OK || !strings.Contains(strings.Join(r.Problems, "\n"), "not one of your trusted keys") {
 		t.Errorf("another key: %+v", r)
 	}
 }
@@ -272,7 +272,7 @@ func TestVerify_RejectsInvalidArchives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for want, p := range map[string][]byte{"no zip file": []byte("hello"), "no evidence of Penstock": zip, "use a newer one": newer} {
+	for want, p := range map[string][]byte{"not a valid zip file": []byte("hello"), "not a Penstock evidence archive": zip, "upgrade Penstock": newer} {
 		if _, err := Verify(p); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}

@@ -114,7 +114,7 @@ func TestRecord_RoundTrip(t *testing.T) {
 func TestDecode_UnknownFormat(t *testing.T) {
 	_, err := record.Decode([]byte(`{"f":99,"agg":"run","id":"r9"}`))
 	var format *record.FormatError
-	if !errors.As(err, &format) || format.Format != 99 || format.ID != "r9" || !strings.Contains(err.Error(), "newer version") {
+	if !errors.As(err, &format) || format.Format != 99 || format.ID != "r9" || !strings.Contains(err.Error(), "upgrade Penstock") {
 		t.Errorf("format 99: %v", err)
 	}
 	for _, bad := range []string{``, `{`, `[]`, `{"f":0}`, `{"f":"1"}`} {

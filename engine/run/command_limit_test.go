@@ -36,17 +36,17 @@ func TestCommandFlood_StateStaysSmallAndRunEnds(t *testing.T) {
 				order("bot")
 			}
 			answer := order("bot")
-			if answer.Status != events.StatusBusy || !strings.Contains(answer.Reason, "bot has given 100 commands for this run within 15 minutes; no more are accepted before 08:15:00") {
-				t.Errorf("somebody who floods a run is answered %+v", answer)
+			if answer.Status != events.StatusBusy || !strings.Contains(answer.Reason, "bot has sent 100 commands for this run within 15 minutes; try again after 08:15 UTC") {
+				t.Errorf("the user over the limit got %+v", answer)
 			}
 			if answer := order("marta"); answer.Status != events.StatusApplied {
-				t.Errorf("somebody else is answered %+v", answer)
+				t.Errorf("another user got %+v", answer)
 			}
 			for i := range 1000 {
 				order(fmt.Sprint("bot", i%10))
 			}
-			if answer := order("li"); answer.Status != events.StatusBusy || !strings.Contains(answer.Reason, "people have given 400 commands") {
-				t.Errorf("when many flood a run, one of them is answered %+v", answer)
+			if answer := order("li"); answer.Status != events.StatusBusy || !strings.Contains(answer.Reason, "users have sent 400 commands") {
+				t.Errorf("with the run over its limit, a user got %+v", answer)
 			}
 			if p, err := json.Marshal(w.state); err != nil || len(p) > 64<<10 {
 				t.Errorf("the state has %d bytes: %v", len(p), err)

@@ -4,10 +4,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/penstock-cd/penstock/events/render"
-
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 

@@ -52,8 +52,8 @@ func TestAttemptStart_RequiresMatchingPoolAndKind(t *testing.T) {
 		a          record.Attempt
 		wantReason string
 	}{
-		{record.Attempt{Worker: "low/w1", Pool: "default"}, "for workers of pool trusted, and this one is of pool default"},
-		{record.Attempt{Worker: "t/w1", Pool: "trusted", Kinds: []string{"test", "scan"}}, "is of kind compile, and this worker may take test, scan only"},
+		{record.Attempt{Worker: "low/w1", Pool: "default"}, "for pool trusted, but this worker is in pool default"},
+		{record.Attempt{Worker: "t/w1", Pool: "trusted", Kinds: []string{"test", "scan"}}, "has kind compile, but this worker is allowed to run only test, scan"},
 	} {
 		if got := w.startAttemptAs(task, c.a); got.Status != events.StatusRefused || got.Code != events.CodeDenied || got.recorded || !strings.Contains(got.Reason, c.wantReason) {
 			t.Errorf("%+v: %+v", c.a, got)

@@ -21,7 +21,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-var update = flag.Bool("update", false, "write the transcripts anew")
+var update = flag.Bool("update", false, "rewrite the transcripts")
 
 // TestTranscripts runs the script of each testdata/*.txtar against its
 // workflow.yaml, and compares the output with its transcript. Each file is named for

@@ -240,7 +240,9 @@ func TestVerify_CountsRewordedRecordsWithoutANewCoreVersion(t *testing.T) {
 		}
 		reworded = append(reworded, p)
 	}
-	if v := run.Verify(w.id, reworded, w.lookupDefinitions); count == 0 || !v.OK || v.OtherCore != count {
+	// Only one record composes the sentence. The others copy it from the previous
+	// state, so they replay exactly.
+	if v := run.Verify(w.id, reworded, w.lookupDefinitions); count == 0 || !v.OK || v.OtherCore != 1 {
 		t.Errorf("%d records were reworded: %+v", count, v)
 	}
 }

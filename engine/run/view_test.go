@@ -25,7 +25,7 @@ func TestDetails_ListsDecisionsWithRoles(t *testing.T) {
 	if diff := cmp.Diff(want, why.Run.Decisions); diff != "" {
 		t.Errorf("why (-want +got):\n%s", diff)
 	}
-	if lines := []string{"approve succeeded", "li approved it at 1970-01-01 02:00:00Z, as lead and oncall: fine"}; !slices.Equal(why.Ended, lines) {
+	if lines := []string{"approve succeeded", "li (lead and oncall) approved at Jan 1, 1970 02:00 UTC: fine"}; !slices.Equal(why.Ended, lines) {
 		t.Errorf("why says %q", why.Ended)
 	}
 	s.Given, s.Open, s.Phase = nil, s.Given[0], phaseRunning

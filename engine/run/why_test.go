@@ -68,19 +68,19 @@ func TestExplain_ListsUndeliveredNotifications(t *testing.T) {
 		{Detached: true, Note: note, Status: taskQueued, QueuedAt: 2*hour - 1},
 	}}
 	want := []string{
-		"a message to channel releases failed and will be sent again at 1970-01-01 03:00 UTC: no route",
-		"a message to channel releases has waited for a worker of kind notify since 1970-01-01 01:00 UTC",
-		"a message to channel audit was given up at 1970-01-01 01:00 UTC: it answered 400",
+		"A notification to releases failed and will be retried at Jan 1, 1970 03:00 UTC: no route",
+		"A notification to releases has been waiting for a notify worker since Jan 1, 1970 01:00 UTC",
+		"Gave up on a notification to audit at Jan 1, 1970 01:00 UTC: it answered 400",
 	}
 	if got := s.undeliveredNotifications(2 * hour); !slices.Equal(got, want) {
-		t.Errorf("untold says\n%s", strings.Join(got, "\n"))
+		t.Errorf("undelivered notifications:\n%s", strings.Join(got, "\n"))
 	}
 	if !s.Summary().Untold {
 		t.Error("the summary does not say it")
 	}
 	s.Path = []Visited{{State: "build", Outcome: events.Failed, Error: &events.TaskError{Message: "no compiler\ntrace"}}}
 	s.Phase, s.Outcome, s.At = phaseDone, events.Failed, "stopped"
-	if why := Explain(Definitions{}, s, 1, 2*hour); why.Short != "failed in state stopped: build failed: no compiler" || len(why.Run.Untold) != 3 {
+	if why := Explain(Definitions{}, s, 1, 2*hour); why.Short != "Failed in build: no compiler" || len(why.Run.Untold) != 3 {
 		t.Errorf("why says %q and %q", why.Short, why.Run.Untold)
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/events/render"
-
 	"github.com/penstock-cd/penstock/workflows"
 )
 

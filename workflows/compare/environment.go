@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events/render"
-
 	"github.com/penstock-cd/penstock/workflows"
 )
 

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/penstock-cd/penstock/events/render"
-
 	"github.com/penstock-cd/penstock/workflows"
 )
 

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events/render"
-
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/internal/quorum"
 )

@@ -13,9 +13,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/penstock-cd/penstock/events/render"
-
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
