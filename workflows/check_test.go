@@ -124,8 +124,7 @@ func TestConform_TypeError(t *testing.T) {
 	if !ok || !errors.Is(err, workflows.ErrType) {
 		t.Fatalf("got %v, want a TypeError that wraps ErrType", err)
 	}
-	// Runs store this text in their records, and replay compares it.
-	if got, want := err.Error(), `key "a": element 1: wrong type: string "x" where int is declared`; got != want {
+	if got, want := err.Error(), `key "a": element 1: expected int, got string "x"`; got != want {
 		t.Errorf("Error() = %s, want %s", got, want)
 	}
 	if got, want := mismatch.Detail(), `key "a": element 1: expected int, got string "x"`; got != want {

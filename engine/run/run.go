@@ -34,26 +34,33 @@
 // docs/semantics.md lists the rules, each with a transcript that demonstrates it.
 // The code is organized as follows:
 //
-//   - step.go dispatches inputs, flow.go moves between states, and task.go handles
-//     attempts.
+//   - state.go defines the stored state, and size.go limits its size.
+//   - step.go dispatches inputs, flow.go moves between states, and invariant.go
+//     checks transitions. task.go handles attempts, stale.go outdated reports,
+//     pool.go worker pools, secret.go secret inputs, and effects.go the work that
+//     can be undone.
 //   - kind.go defines the hooks of a state kind. body.go, parallel.go, foreach.go,
 //     approval.go, wait.go, emit.go, compensate.go and final.go implement the
 //     kinds.
 //   - rollout.go, analysis.go and metric_watch.go implement staged deployments,
 //     release.go flag releases, and child.go child runs.
 //   - lock.go, environment_entry.go, rules.go and breakglass.go handle
-//     environments, and key.go concurrency keys.
+//     environments, environment_snapshot.go the definition that a task started
+//     with, and rule_timer.go rules that depend on the time. claim.go releases and
+//     keeps locks, and key.go handles concurrency keys.
 //   - order.go, candidates.go, admission.go and outdated.go order deployments
 //     against the live version. report.go, named.go and checks.go report them to
 //     the environment.
 //   - redeploy.go, redeploy_plan.go and preempt.go implement rollbacks and
 //     restarts.
 //   - decide.go, approval_revoke.go, content.go and remind.go handle approval
-//     decisions.
+//     decisions. authors.go and users.go identify the users involved.
 //   - pause.go, cancel.go and retry.go handle commands, signal.go events, and
 //     notify.go and notify_channel.go notifications.
-//   - scope.go defines what expressions can read, why*.go explain what a run waits
-//     for, view.go builds the API views, and verify.go audits records.
+//   - scope.go and deployed.go define what expressions can read, and failed_rule.go
+//     describes those that cannot be evaluated.
+//   - why*.go explain what a run waits for, and wait_kind.go classifies it. view.go
+//     and brief.go build the API views, and verify.go audits records.
 package run
 
 import (

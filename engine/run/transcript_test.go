@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -27,6 +28,23 @@ var update = flag.Bool("update", false, "rewrite the transcripts")
 // workflow.yaml, and compares the output with its transcript. Each file is named for
 // the guarantee that it demonstrates.
 func TestTranscripts(t *testing.T) {
+	forEachTranscript(t, func(t *testing.T, ar *txtar.Archive) {
+		got := playScript(t, ar)
+		if *update {
+			setArchiveFile(ar, "transcript", got)
+			if err := os.WriteFile(filepath.Join("testdata", path.Base(t.Name())+".txtar"), txtar.Format(ar), 0o644); err != nil {
+				t.Fatal(err)
+			}
+			return
+		}
+		if d := cmp.Diff(archiveFile(ar, "transcript"), got); d != "" {
+			t.Errorf("the transcript differs (-want +got); if that is right, run the test with -update:\n%s", d)
+		}
+	})
+}
+
+// forEachTranscript runs test as a subtest for each transcript.
+func forEachTranscript(t *testing.T, test func(*testing.T, *txtar.Archive)) {
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil || len(names) == 0 {
 		t.Fatalf("no transcripts: %v", err)
@@ -37,18 +55,7 @@ func TestTranscripts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := playScript(t, ar)
-			want := archiveFile(ar, "transcript")
-			if *update {
-				setArchiveFile(ar, "transcript", got)
-				if err := os.WriteFile(name, txtar.Format(ar), 0o644); err != nil {
-					t.Fatal(err)
-				}
-				return
-			}
-			if d := cmp.Diff(want, got); d != "" {
-				t.Errorf("the transcript differs (-want +got); if that is right, run the test with -update:\n%s", d)
-			}
+			test(t, ar)
 		})
 	}
 }
@@ -82,17 +89,41 @@ type scriptPlayer struct {
 	statusSeq        int64    // sequence number of environment status reports
 	approvalContents []string // content digests of the requested approvals
 
+	afterCommand  func() // if set, called after each line of the script
 	nextRejection string // reason for rejecting the next child run or flag change
 }
 
-func playScript(t *testing.T, ar *txtar.Archive) string {
+func newScriptPlayer(t *testing.T, ar *txtar.Archive) *scriptPlayer {
 	cat := loadCatalog(t, parse.File{Name: "workflow.yaml", Content: []byte(archiveFile(ar, "workflow.yaml"))})
-	p := &scriptPlayer{runFixture: newRunFixture(t, cat, "w"), archive: ar}
-	p.onTransition = func(record.Input, run.Transition) { checkSpendsMatchesWhy(p.runFixture) }
-	for _, line := range strings.Split(strings.TrimSpace(archiveFile(ar, "script")), "\n") {
+	return &scriptPlayer{runFixture: newRunFixture(t, cat, "w"), archive: ar}
+}
+
+// play executes the whole script.
+func (p *scriptPlayer) play() {
+	for _, line := range strings.Split(strings.TrimSpace(archiveFile(p.archive, "script")), "\n") {
 		fmt.Fprintf(&p.out, "> %s\n", line)
 		p.runCommand(splitWords(line))
+		if p.afterCommand != nil {
+			p.afterCommand()
+		}
 	}
+}
+
+// playLines executes script lines against the workflow w.
+func playLines(t *testing.T, workflow string, lines ...string) *scriptPlayer {
+	ar := &txtar.Archive{}
+	setArchiveFile(ar, "workflow.yaml", workflow)
+	setArchiveFile(ar, "script", strings.Join(lines, "\n"))
+	p := newScriptPlayer(t, ar)
+	p.play()
+	return p
+}
+
+// playScript executes the script of an archive and returns its transcript.
+func playScript(t *testing.T, ar *txtar.Archive) string {
+	p := newScriptPlayer(t, ar)
+	p.onTransition = func(record.Input, run.Transition) { checkSpendsMatchesWhy(p.runFixture) }
+	p.play()
 	p.verifyRecords()
 	return p.out.String()
 }

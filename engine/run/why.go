@@ -60,7 +60,7 @@ func (x *step) waitReasons() []events.WaitReason {
 		return append(reasons, events.WaitReason{State: x.s.At, What: events.WaitKey, Key: x.s.Key.Key})
 	}
 	if h := x.s.Held; h != nil {
-		reasons = append(reasons, x.heldSummary(h))
+		reasons = append(reasons, x.explainHeld(h))
 	}
 	if x.s.Open != nil {
 		reasons = append(reasons, x.explainApproval(x.s.Open))
@@ -100,8 +100,8 @@ func (x *step) explainFinallyCondition(t *Task, r *events.WaitReason) {
 	}
 }
 
-// heldSummary returns the wait reason of a run that a condition holds in its state.
-func (x *step) heldSummary(h *Held) events.WaitReason {
+// explainHeld returns the wait reason of a run that a condition holds in its state.
+func (x *step) explainHeld(h *Held) events.WaitReason {
 	r := events.WaitReason{State: x.s.At, What: events.WaitHeld, Code: events.WaitCodeTransitionError, Outcome: h.Outcome, Reason: h.Reason,
 		Rules: x.explainHeldRules(h), Next: []string{"penstock retry " + x.s.ID, "penstock cancel " + x.s.ID}}
 	if x.forQuery { // Rules has the error

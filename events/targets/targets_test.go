@@ -53,7 +53,7 @@ func TestNamedArtifacts(t *testing.T) {
 		single   bool
 	}{
 		{"local", nil, "web", "", true},
-		{"local", nil, "worker web", "runs one artifact, and there are 2 (web, worker)", true},
+		{"local", nil, "worker web", "runs one artifact, but there are 2 (web, worker)", true},
 		{"docker", nil, "web worker", "runs one artifact", true},
 		{"kubernetes", nil, "web", "", true},
 		{"kubernetes", nil, "web worker", "does not support", true},

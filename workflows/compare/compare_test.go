@@ -215,3 +215,15 @@ func TestRollbackSettings_Weaker(t *testing.T) {
 		}
 	}
 }
+
+func TestDiffField_ReportsChangePastDisplayLimit(t *testing.T) {
+	start := strings.Repeat("scan.high == 0 && ", 12)
+	var d differ
+	d.diffField("rule", &workflows.Expr{Source: start + "scan.critical == 0"}, &workflows.Expr{Source: start + "true"}, weakensWhen{changed: true})
+	if len(d.changes) != 1 {
+		t.Fatalf("got %+v, want one change", d.changes)
+	}
+	if c := d.changes[0]; !c.Weaker || !strings.Contains(c.Text, "scan.critical == 0 to …") || !strings.HasSuffix(c.Text, "&& true") {
+		t.Errorf("got %+v, want a weakening that shows the difference", c)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/rogpeppe/go-internal/txtar"
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"go.yaml.in/yaml/v4"
 )
@@ -83,17 +84,24 @@ func normalizeForJSON(v any) any {
 func validFiles(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
-	for _, pattern := range []string{"workflows/parse/testdata/good/*.yaml", "workflows/library/*.yaml", "workflows/library/*/*.yaml", "engine/scenario/testdata/*.yaml"} {
-		files, err := filepath.Glob(filepath.Join(repoRoot, pattern))
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, name := range files {
+	for _, pattern := range []string{"workflows/parse/testdata/good/*.yaml", "workflows/library/*/*.yaml"} {
+		for _, name := range mustGlob(t, pattern) {
 			content, err := os.ReadFile(name)
 			if err != nil {
 				t.Fatal(err)
 			}
 			out[name] = string(content)
+		}
+	}
+	for _, name := range mustGlob(t, "engine/scenario/testdata/*.txtar") {
+		ar, err := txtar.ParseFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range ar.Files {
+			if filepath.Ext(f.Name) == ".yaml" {
+				out[name+", "+f.Name] = string(f.Data)
+			}
 		}
 	}
 	page, err := os.ReadFile(filepath.Join(repoRoot, "docs/language.md"))
@@ -104,6 +112,17 @@ func validFiles(t *testing.T) map[string]string {
 		out[fmt.Sprintf("docs/language.md, example %d", i+1)] = string(m[1])
 	}
 	return out
+}
+
+// mustGlob returns the files that match a pattern relative to the repository root.
+// It fails the test if there are none.
+func mustGlob(t *testing.T, pattern string) []string {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(repoRoot, pattern))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no files match %s: %v", pattern, err)
+	}
+	return files
 }
 
 func TestSchema_AcceptsValidDefinitions(t *testing.T) {

@@ -27,8 +27,8 @@ func TestHumanize(t *testing.T) {
 		}
 	}
 	p, _ := Expression(c, c.Workflows["checkout-release"], `now.humanize(event.local)`)
-	if _, err := p.Eval(t.Context(), values); err == nil || !strings.Contains(err.Error(), `there is no time zone "Local"`) {
-		t.Errorf("the zone of the machine: %v", err)
+	if _, err := p.Eval(t.Context(), values); err == nil || !strings.Contains(err.Error(), `unknown time zone "Local"`) {
+		t.Errorf("local time zone: %v", err)
 	}
 	_, problems := Expression(c, c.Workflows["checkout-release"], `now.humanize("Berlin")`)
 	if len(problems) != 1 || problems[0].Code != "unknown-timezone" || problems[0].Pos.Column != 14 {
