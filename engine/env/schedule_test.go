@@ -26,7 +26,7 @@ func TestNextTime_UsesLocalTime(t *testing.T) {
 			[]string{"2027-03-28T01:00:00Z", "2027-03-29T00:30:00Z"}},
 		{"several that it skips are one", "*/20 3 * * *", "Europe/Helsinki", "2027-03-27T12:00:00Z",
 			[]string{"2027-03-28T01:00:00Z", "2027-03-29T00:00:00Z"}},
-		{"a time that it shows twice is one", "30 3 * * *", "Europe/Helsinki", "2027-10-30T12:00:00Z",
+		{"repeated hour fires once", "30 3 * * *", "Europe/Helsinki", "2027-10-30T12:00:00Z",
 			[]string{"2027-10-31T00:30:00Z", "2027-11-01T01:30:00Z"}},
 		{"every hour also when the clock shows one twice", "0 * * * *", "Europe/Helsinki", "2027-10-30T23:30:00Z",
 			[]string{"2027-10-31T00:00:00Z", "2027-10-31T01:00:00Z", "2027-10-31T02:00:00Z"}},

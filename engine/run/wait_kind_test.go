@@ -6,6 +6,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/txtar"
 
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
 )
 
@@ -55,6 +57,7 @@ func TestWhy_TranscriptsCoverEveryKindAndCode(t *testing.T) {
 				kinds[r.What], codes[r.Code] = true, true
 			}
 		}
+		p.onTransition = func(record.Input, run.Transition) { p.afterCommand() } // some waits end within a command
 		p.play()
 	})
 	if got, want := sortedKeys(kinds), slices.Sorted(slices.Values(events.WaitKinds())); !slices.Equal(got, want) {
