@@ -26,7 +26,7 @@ func TestNextTime_UsesLocalTime(t *testing.T) {
 			[]string{"2027-03-28T01:00:00Z", "2027-03-29T00:30:00Z"}},
 		{"several that it skips are one", "*/20 3 * * *", "Europe/Helsinki", "2027-03-27T12:00:00Z",
 			[]string{"2027-03-28T01:00:00Z", "2027-03-29T00:00:00Z"}},
-		{"a time that it shows twice is one", "30 3 * * *", "Europe/Helsinki", "2027-10-30T12:00:00Z",
+		{"repeated hour fires once", "30 3 * * *", "Europe/Helsinki", "2027-10-30T12:00:00Z",
 			[]string{"2027-10-31T00:30:00Z", "2027-11-01T01:30:00Z"}},
 		{"every hour also when the clock shows one twice", "0 * * * *", "Europe/Helsinki", "2027-10-30T23:30:00Z",
 			[]string{"2027-10-31T00:00:00Z", "2027-10-31T01:00:00Z", "2027-10-31T02:00:00Z"}},
@@ -236,7 +236,7 @@ func TestSchedule_MissedTimesFireOnce(t *testing.T) {
 	c.now = c.now.AddDate(0, 2, 0)
 	c.applyInput(record.Input{Kind: record.InTimer})
 	if len(c.state.Outbox) != 1 || c.state.Outbox[0].Input.Start.Inputs["at"] != "2027-05-04T23:00:00Z" ||
-		!strings.Contains(strings.Join(c.state.Reasons, "\n"), "no engine ran at its times since 2027-03-08T00:00:00Z") {
+		!strings.Contains(strings.Join(c.state.Reasons, "\n"), "missed its scheduled times since 2027-03-08T00:00:00Z") {
 		t.Errorf("%+v\n%v", c.state.Outbox, c.state.Reasons)
 	}
 	if tr := c.applyInput(record.Input{Kind: record.InTimer}); tr.Record {

@@ -60,11 +60,11 @@ func TestLookAt_OpenAndClosed(t *testing.T) {
 		{"over the change to summer", office, "2026-03-26T15:00:00Z", "outside", "2026-03-30T06:00:00Z"},
 		{"a freeze has its reason", frozen, "2026-12-20T10:00:00Z", "frozen: year end", "2027-01-05T07:00:00Z"},
 		{"both days are frozen", frozen, "2027-01-04T21:59:00Z", "frozen", "2027-01-05T07:00:00Z"},
-		{"a freeze that comes again", frozen, "2026-09-30T10:00:00Z", "frozen: month-end close", "2026-10-01T06:00:00Z"},
+		{"recurring freeze", frozen, "2026-09-30T10:00:00Z", "frozen: month-end close", "2026-10-01T06:00:00Z"},
 		{"a freeze ends a window", frozen, "2026-03-30T06:30:00Z", "", "2026-03-30T13:00:00Z"},
 		{"a window over midnight", night, "2026-01-10T22:00:00Z", "", "2026-01-11T03:00:00Z"},
-		{"it belongs to the day it begins on", night, "2026-01-09T22:00:00Z", "outside", "2026-01-10T21:00:00Z"},
-		{"a window the clock skips does not come", gap, "2026-03-28T22:00:00Z", "outside", "2026-03-30T00:15:00Z"},
+		{"overnight window belongs to its first day", night, "2026-01-09T22:00:00Z", "outside", "2026-01-10T21:00:00Z"},
+		{"window in a skipped hour does not open", gap, "2026-03-28T22:00:00Z", "outside", "2026-03-30T00:15:00Z"},
 		{"a window the clock shows twice comes twice", gap, "2026-10-25T00:20:00Z", "", "2026-10-25T00:45:00Z"},
 		{"and once more", gap, "2026-10-25T00:45:00Z", "outside", "2026-10-25T01:15:00Z"},
 		{"a day of 25 hours is frozen whole", weekend("Europe/Berlin", "FREQ=WEEKLY;BYDAY=SA,SU", 24*time.Hour), "2026-10-25T22:30:00Z", "frozen", "2026-10-25T23:00:00Z"},
@@ -76,9 +76,9 @@ func TestLookAt_OpenAndClosed(t *testing.T) {
 		{"every second Friday from a day on", fridays("2026-01-02"), "2026-01-03T12:00:00Z", "", "2026-01-16T00:00:00Z"},
 		{"and from a week later", fridays("2026-01-09"), "2026-01-10T12:00:00Z", "", "2026-01-23T00:00:00Z"},
 		{"not before the first day", fridays("2026-02-04"), "2026-01-10T12:00:00Z", "", "2026-02-06T00:00:00Z"},
-		{"not on a day that is left out", fridays("2026-01-02", "2026-01-16", "2026-01-30"), "2026-01-03T12:00:00Z", "", "2026-02-13T00:00:00Z"},
+		{"excluded day", fridays("2026-01-02", "2026-01-16", "2026-01-30"), "2026-01-03T12:00:00Z", "", "2026-02-13T00:00:00Z"},
 		{"never again", &workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "2026-01-01", To: "2030-01-01"}}}, "2026-01-05T00:00:00Z", "no reason is given", ""},
-		{"a zone that there is not", &workflows.Windows{Timezone: "Mars/Base"}, "2026-01-05T00:00:00Z", `its windows cannot be read: there is no time zone "Mars/Base"`, ""},
+		{"unknown time zone", &workflows.Windows{Timezone: "Mars/Base"}, "2026-01-05T00:00:00Z", `its windows cannot be read: unknown time zone "Mars/Base"; use a name such as Europe/Helsinki`, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := env.LookAt(c.windows, mustParseTime(t, c.at))
@@ -102,17 +102,17 @@ func TestCheckWindows_InvalidWindows(t *testing.T) {
 		windows workflows.Windows
 		want    string
 	}{
-		{workflows.Windows{Timezone: "Nowhere"}, "no time zone"},
-		{workflows.Windows{Allow: []*workflows.AllowWindow{{From: "9am"}}}, "no time of the day"},
-		{workflows.Windows{Allow: []*workflows.AllowWindow{{Days: []string{"funday"}}}}, "there is no day"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "soon", To: "2026-01-01"}}}, "no day such as"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "2026-01-02", To: "2026-01-01"}}}, "before it begins"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=WEEKLY"}}}, "needs for"},
+		{workflows.Windows{Timezone: "Nowhere"}, "unknown time zone"},
+		{workflows.Windows{Allow: []*workflows.AllowWindow{{From: "9am"}}}, "not a time of day"},
+		{workflows.Windows{Allow: []*workflows.AllowWindow{{Days: []string{"funday"}}}}, "unknown day"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "soon", To: "2026-01-01"}}}, "not a date such as"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "2026-01-02", To: "2026-01-01"}}}, "before it starts"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=WEEKLY"}}}, "needs a duration in for"},
 		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=HOURLY", For: day}}}, "daily, weekly, monthly or yearly"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=DAILY;COUNT=3", For: day}}}, "has no COUNT"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=DAILY;BYHOUR=3", For: day}}}, "beginning of its day"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "whenever", For: day}}}, "cannot be read"},
-		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "2026-01-01", To: "2026-01-02", RRule: "FREQ=DAILY", For: day}}}, "not both"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=DAILY;COUNT=3", For: day}}}, "COUNT is not supported"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "FREQ=DAILY;BYHOUR=3", For: day}}}, "start at midnight"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{RRule: "whenever", For: day}}}, "cannot parse rrule"},
+		{workflows.Windows{Freeze: []*workflows.FreezeWindow{{From: "2026-01-01", To: "2026-01-02", RRule: "FREQ=DAILY", For: day}}}, "either from and to, or rrule and for"},
 	} {
 		err := env.CheckWindows(&c.windows)
 		if err == nil || !strings.Contains(err.Error(), c.want) {
