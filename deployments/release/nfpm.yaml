@@ -4,10 +4,10 @@ arch: ${ARCH}
 version: ${VERSION}
 maintainer: The Penstock project <https://github.com/penstock-cd/penstock/issues>
 description: |
-  Takes changes to production, gate by gate
+  Takes changes to production with checks and approvals
   Penstock takes a change from commit to production. Build, test, scan, approval,
-  canary and rollback are states in a file. One binary is the server, the worker
-  and the command line.
+  canary, and rollback are states in a workflow file. A single binary provides
+  the server, the worker, and the CLI.
 homepage: https://github.com/penstock-cd/penstock
 license: Apache-2.0
 section: admin

@@ -6,7 +6,7 @@
 #   penstock events follow --credential deployments/compose/bot.json
 apiVersion: penstock/v1
 kind: Workflow
-metadata: {name: change, description: a change that somebody lets pass}
+metadata: {name: change, description: a change that requires one approval}
 spec:
   title: ${{ inputs.title }}
   inputs:

@@ -1,4 +1,4 @@
-{{- /* The objects are those of the folders beside this one, as Kustomize takes them. */}}
+{{- /* Renders the same manifests that Kustomize uses, from the sibling directories. */}}
 {{- $files := list "engine/engine.yaml" "workers/workers.yaml" }}
 {{- $flag := "--heartbeat-timeout=2m" }}
 {{- if .Values.cluster }}
