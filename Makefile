@@ -20,7 +20,7 @@ version = $(shell git describe --tags --always --dirty 2>/dev/null || echo devel
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
-zones: ## update the time zone data from this Go version; raise run.CoreVersion if it changes
+zones: ## update the time zone data from this Go version; increment run.CoreVersion if it changes
 	cp "$$($(GO) env GOROOT)/lib/time/zoneinfo.zip" workflows/zoneinfo.zip
 
 build: ## build ./penstock for this machine
@@ -30,7 +30,7 @@ dist: ## build static Linux binaries and other image contents in dist/
 	mkdir -p $(DIST)/etc/ssl/certs
 	$(static) -o $(DIST)/penstock ./cmd/penstock
 	$(static) -o $(DIST)/nats-server github.com/nats-io/nats-server/v2
-	@test -n "$(CERTS)" || { echo "no bundle of CA certificates on this machine: name one with CERTS=FILE" >&2; exit 1; }
+	@test -n "$(CERTS)" || { echo "no CA certificate bundle found; specify one with CERTS=FILE" >&2; exit 1; }
 	cp $(CERTS) $(DIST)/etc/ssl/certs/ca-certificates.crt
 	mkdir -p $(DIST)/home/data $(DIST)/home/tmp
 	chmod 700 $(DIST)/home/data
@@ -46,7 +46,7 @@ release: ## build archives, packages, an image, and SHA256SUMS in build/release/
 	deployments/release/build
 
 check: ## run gofmt, go vet, go mod tidy, and staticcheck
-	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo "not formatted: gofmt -w ." >&2; exit 1; }
+	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo "these files are not formatted; run: gofmt -w ." >&2; exit 1; }
 	$(GO) vet ./...
 	$(GO) mod tidy -diff
 	$(GO) run $(STATICCHECK) ./...
@@ -63,7 +63,7 @@ kube: ## build Kubernetes for tests (15 minutes the first time)
 bench-peers: ## compare round trips with Temporal on PostgreSQL 15 (several minutes)
 	@integration/peers/run
 
-race: ## run the core's short tests with the race detector
+race: ## run the short tests of the core packages with the race detector
 	$(GO) test -race -short ./events/... ./workflows/... ./engine/... ./workers
 
 contract: ## test the NATS behavior that Penstock relies on; run on every NATS upgrade
@@ -97,7 +97,7 @@ corpus: ## copy the smallest inputs from this machine's fuzz cache to testdata
 	done
 
 demo: ## run the one-minute demo on this machine
-	@echo 'Go compiles first. That takes about two minutes the first time, and seconds afterwards.'
+	@echo 'Compiling Penstock. This takes about two minutes the first time and a few seconds after that.'
 	@$(GO) run ./cmd/penstock demo
 
 clean: ## remove build outputs
