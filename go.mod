@@ -49,6 +49,7 @@ require (
 	golang.org/x/sys v0.49.0
 	golang.org/x/term v0.47.0
 	golang.org/x/text v0.43.0
+	google.golang.org/grpc v1.67.0
 	google.golang.org/protobuf v1.36.12
 	k8s.io/apimachinery v0.37.3
 	k8s.io/client-go v0.37.3

@@ -16,6 +16,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
+	"github.com/penstock-cd/penstock/workers/internal/address"
 	"github.com/penstock-cd/penstock/workers/internal/kind"
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
@@ -77,6 +78,9 @@ type Settings struct {
 	Drain         Span              `json:"drain,omitzero"`    // how long requests in flight may take to finish
 	Sticky        bool              `json:"sticky,omitempty"`  // route each client to the same instance
 	Preview       string            `json:"preview,omitempty"` // a header, "X-Preview: yes", that chooses the new version
+	// TrustedProxies are the addresses and CIDR ranges whose forwarding headers the
+	// router keeps. Nil means loopback, and an empty list means none.
+	TrustedProxies []string `json:"trustedProxies,omitzero"`
 }
 
 // Defaults of Settings.
@@ -99,6 +103,9 @@ func (s Settings) Over(top Settings) Settings {
 	s.Sticky = s.Sticky || top.Sticky
 	if top.Args != nil {
 		s.Args = top.Args
+	}
+	if top.TrustedProxies != nil {
+		s.TrustedProxies = top.TrustedProxies
 	}
 	if top.HealthCommand != nil {
 		s.HealthCommand = top.HealthCommand
@@ -130,6 +137,11 @@ func (s Settings) Complete() (Settings, error) {
 	}
 	if s.HealthCommand != nil && (len(s.HealthCommand) == 0 || s.HealthCommand[0] == "") {
 		errs = append(errs, errors.New("healthCommand: the program name is empty"))
+	}
+	for _, proxy := range s.TrustedProxies {
+		if _, err := address.ParseRange(proxy); err != nil {
+			errs = append(errs, fmt.Errorf("trustedProxies: %w", err))
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Env)) {
 		if name == "" || strings.ContainsAny(name, "=\x00") || strings.Contains(s.Env[name], "\x00") {

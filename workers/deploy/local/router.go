@@ -9,8 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/http/httputil"
-	"net/url"
 	"slices"
 	"strconv"
 	"sync"
@@ -48,11 +46,11 @@ type router struct {
 	total, failed, serverErrors atomic.Int64
 
 	metrics requestMetrics
+	rules   atomic.Pointer[routingRules]
 
 	mu       sync.Mutex
 	backends []*backend
 	weights  map[deploy.Group]int
-	rules    routingRules
 	credit   map[deploy.Group]int // smooth weighted round robin
 	turn     int                  // round robin among the backends of a group
 	idle     chan struct{}        // closed and replaced when a backend has become idle
@@ -61,30 +59,19 @@ type router struct {
 
 // backend is the router's view of one instance. It is guarded by router.mu.
 type backend struct {
-	id       string // for the cookie of sticky sessions
-	group    deploy.Group
-	address  string // host:port
-	artifact string
-	client   *http.Transport
-	inFlight int
-	up       bool
+	id           string // for the cookie of sticky sessions
+	group        deploy.Group
+	address      string // host:port
+	artifact     string
+	http1, http2 *http.Transport // a request is sent in the protocol that the client used
+	inFlight     int
+	up           bool
 }
-
-// idleConnTimeout is how long an idle connection to an instance is kept. It is shorter
-// than the timeouts of common servers, so that a request rarely uses a connection that
-// the instance is closing.
-const idleConnTimeout = 3 * time.Second
 
 func newRouter(log *slog.Logger, host string) *router {
 	r := &router{log: log, host: host, verifyToken: rand.Text(), credit: map[deploy.Group]int{}, idle: make(chan struct{}), servers: map[int]*http.Server{}}
-	r.handler = &httputil.ReverseProxy{
-		Rewrite:        r.rewrite,
-		Transport:      r,
-		FlushInterval:  -1,
-		ErrorLog:       slog.NewLogLogger(log.Handler(), slog.LevelWarn),
-		ErrorHandler:   r.handleProxyError,
-		ModifyResponse: r.modifyResponse,
-	}
+	r.handler = r.newReverseProxy()
+	r.setRules(deploy.Settings{}, "")
 	return r
 }
 
@@ -101,7 +88,9 @@ func (r *router) open(port int) (int, error) {
 	}
 	port = l.Addr().(*net.TCPAddr).Port
 	srv := &http.Server{Handler: r, ReadHeaderTimeout: 30 * time.Second, IdleTimeout: 2 * time.Minute,
-		ErrorLog: slog.NewLogLogger(r.log.Handler(), slog.LevelDebug)}
+		ErrorLog: slog.NewLogLogger(r.log.Handler(), slog.LevelDebug), DisableGeneralOptionsHandler: true, Protocols: new(http.Protocols)}
+	srv.Protocols.SetHTTP1(true)
+	srv.Protocols.SetUnencryptedHTTP2(true)
 	r.servers[port] = srv
 	go func() {
 		if err := srv.Serve(l); !errors.Is(err, http.ErrServerClosed) {
@@ -138,9 +127,9 @@ func (r *router) ports() []int {
 
 // add registers an instance, which gets traffic according to its group's weight.
 func (r *router) add(g deploy.Group, address, artifact string) *backend {
-	b := &backend{id: rand.Text()[:12], group: g, address: address, artifact: artifact, up: true, client: &http.Transport{
-		DialContext:         (&net.Dialer{Timeout: 5 * time.Second}).DialContext,
-		MaxIdleConnsPerHost: 256, IdleConnTimeout: idleConnTimeout, DisableCompression: true}}
+	b := &backend{id: rand.Text()[:12], group: g, address: address, artifact: artifact, up: true, http1: newTransport(), http2: newTransport()}
+	b.http2.Protocols = new(http.Protocols)
+	b.http2.Protocols.SetUnencryptedHTTP2(true)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.backends = append(slices.Clone(r.backends), b)
@@ -174,7 +163,8 @@ func (r *router) remove(b *backend) {
 	b.up = false
 	r.backends = slices.DeleteFunc(slices.Clone(r.backends), func(x *backend) bool { return x == b })
 	r.mu.Unlock()
-	b.client.CloseIdleConnections()
+	b.http1.CloseIdleConnections()
+	b.http2.CloseIdleConnections()
 }
 
 func (r *router) setWeights(w map[deploy.Group]int) {
@@ -190,7 +180,7 @@ func (r *router) acquire(req *http.Request, tried ...*backend) *backend {
 	defer r.mu.Unlock()
 	usable := func(b *backend) bool { return b.up && !slices.Contains(tried, b) }
 	serving := func(b *backend) bool { return usable(b) && r.weights[b.group] > 0 }
-	chosen, decided := r.rules.choose(req, r.backends, serving, usable)
+	chosen, decided := r.rules.Load().choose(req, r.backends, serving, usable)
 	if !decided {
 		group, ok := r.nextGroup(serving)
 		if !ok {
@@ -278,138 +268,6 @@ func (r *router) drain(ctx context.Context, g deploy.Group, limit time.Duration)
 			return fmt.Errorf("%s: %d requests were still in flight after draining for %s", g, n, limit)
 		}
 	}
-}
-
-// proxyRequest is the state of one request in flight. It is counted at each of its
-// backends; the last is the current one.
-type proxyRequest struct {
-	backends []*backend
-	began    time.Time
-	isProbe  bool // the router itself sent it
-}
-
-type proxyRequestKey struct{}
-
-func proxyRequestOf(req *http.Request) *proxyRequest {
-	return req.Context().Value(proxyRequestKey{}).(*proxyRequest)
-}
-
-// ServeHTTP proxies one request to an instance.
-func (r *router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	p := &proxyRequest{began: time.Now()}
-	p.isProbe, req = r.detectProbe(req)
-	finished := false
-	defer func() {
-		for _, b := range p.backends {
-			r.release(b)
-		}
-		// ReverseProxy panics if an instance aborts in the middle of a response.
-		if !finished && req.Context().Err() == nil {
-			r.countFailure(p)
-		}
-	}()
-	if !p.isProbe {
-		r.total.Add(1)
-	}
-	b := r.acquire(req)
-	if b == nil {
-		r.countFailure(p)
-		w.Header().Set("Retry-After", "1")
-		http.Error(w, "no instance is available", http.StatusServiceUnavailable)
-		finished = true
-		return
-	}
-	p.backends = append(p.backends, b)
-	r.handler.ServeHTTP(w, req.WithContext(context.WithValue(req.Context(), proxyRequestKey{}, p)))
-	finished = true
-}
-
-// countFailure counts a request that no instance responded to. It runs before the
-// client sees the failure.
-func (r *router) countFailure(p *proxyRequest) {
-	if p.isProbe {
-		return
-	}
-	r.failed.Add(1)
-	if len(p.backends) > 0 {
-		r.metrics.record(p.backends[len(p.backends)-1].artifact, time.Since(p.began), true)
-	}
-}
-
-func (r *router) rewrite(pr *httputil.ProxyRequest) {
-	pr.SetXForwarded()
-	pr.Out.Host = pr.In.Host
-	pr.Out.URL.Scheme = "http"
-}
-
-// RoundTrip sends the request to its backend. If that fails and a retry is safe, it
-// tries one other backend.
-func (r *router) RoundTrip(req *http.Request) (*http.Response, error) {
-	p := proxyRequestOf(req)
-	resp, err := p.send(req)
-	if err == nil || req.Context().Err() != nil || !safeToRetry(req, err) {
-		return resp, err
-	}
-	other := r.acquire(req, p.backends...)
-	if other == nil {
-		return nil, err
-	}
-	if !p.isProbe { // the user does not notice, but it counts for that version
-		r.metrics.record(p.backends[len(p.backends)-1].artifact, time.Since(p.began), true)
-	}
-	p.backends = append(p.backends, other)
-	return p.send(req)
-}
-
-func (p *proxyRequest) send(req *http.Request) (*http.Response, error) {
-	b := p.backends[len(p.backends)-1]
-	req = req.WithContext(req.Context()) // a copy: the first try may still be reading its own
-	req.URL = &url.URL{Scheme: "http", Host: b.address, Path: req.URL.Path, RawPath: req.URL.RawPath, RawQuery: req.URL.RawQuery, ForceQuery: req.URL.ForceQuery}
-	if req.Body != nil && req.Body != http.NoBody {
-		req.Body = nopCloseBody{req.Body}
-	}
-	return b.client.RoundTrip(req)
-}
-
-// safeToRetry reports whether req, which failed with err, can be sent again without
-// taking effect twice: it was never delivered, or it has no side effects.
-func safeToRetry(req *http.Request, err error) bool {
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
-		return true
-	}
-	return (req.Method == http.MethodGet || req.Method == http.MethodHead) && (req.Body == nil || req.Body == http.NoBody)
-}
-
-// nopCloseBody keeps a request body open for a retry if the connection fails before it
-// is read. The server that received the request closes it.
-type nopCloseBody struct{ io.Reader }
-
-func (nopCloseBody) Close() error { return nil }
-
-func (r *router) modifyResponse(resp *http.Response) error {
-	p := proxyRequestOf(resp.Request)
-	b := p.backends[len(p.backends)-1]
-	resp.Header.Set(HeaderVersion, b.artifact)
-	r.setStickyCookie(resp, b)
-	if p.isProbe {
-		return nil
-	}
-	if resp.StatusCode >= 500 {
-		r.serverErrors.Add(1)
-	}
-	r.metrics.record(b.artifact, time.Since(p.began), resp.StatusCode >= 500)
-	return nil
-}
-
-// handleProxyError responds to a request that no instance responded to.
-func (r *router) handleProxyError(w http.ResponseWriter, req *http.Request, err error) {
-	if req.Context().Err() != nil { // the client disconnected
-		w.WriteHeader(499)
-		return
-	}
-	r.countFailure(proxyRequestOf(req))
-	r.log.Warn("no response from instance", "method", req.Method, "path", req.URL.Path, "error", err)
-	http.Error(w, "the instance did not respond", http.StatusBadGateway)
 }
 
 // check requests path through the router, and expects a successful response from

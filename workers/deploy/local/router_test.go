@@ -32,7 +32,7 @@ func startBackend(t *testing.T, name string) (address string) {
 }
 
 // deadAddress returns an address that nothing listens on.
-func deadAddress(t *testing.T) string {
+func deadAddress(t testing.TB) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -42,7 +42,7 @@ func deadAddress(t *testing.T) string {
 	return l.Addr().String()
 }
 
-func openRouter(t *testing.T) (*router, string) {
+func openRouter(t testing.TB) (*router, string) {
 	t.Helper()
 	r := newRouter(slog.New(slog.DiscardHandler), loopbackHost)
 	port, err := r.open(0)

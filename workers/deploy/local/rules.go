@@ -15,6 +15,7 @@ type routingRules struct {
 	previewHeader string       // a request with this header
 	previewValue  string       // and this value
 	previewGroup  deploy.Group // goes to this group, even if its weight is 0
+	proxies       proxyTrust
 }
 
 // cookieInstance names the instance that a session belongs to.
@@ -56,12 +57,11 @@ func (u *routingRules) choose(req *http.Request, list []*backend, serving, up fu
 // setRules applies a release's routing settings. beside is the group of the new version
 // if it runs alongside the live one.
 func (r *router) setRules(set deploy.Settings, beside deploy.Group) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.rules = routingRules{sticky: set.Sticky, previewGroup: beside}
+	rules := &routingRules{sticky: set.Sticky, previewGroup: beside, proxies: newProxyTrust(set.TrustedProxies)}
 	if beside != "" {
-		r.rules.previewHeader, r.rules.previewValue = cutHeader(set.Preview)
+		rules.previewHeader, rules.previewValue = cutHeader(set.Preview)
 	}
+	r.rules.Store(rules)
 }
 
 // cutHeader splits a header such as "X-Preview: yes" into name and value.
@@ -72,10 +72,7 @@ func cutHeader(text string) (name, value string) {
 
 // setStickyCookie pins the client to b if sessions are sticky.
 func (r *router) setStickyCookie(resp *http.Response, b *backend) {
-	r.mu.Lock()
-	sticky := r.rules.sticky
-	r.mu.Unlock()
-	if !sticky {
+	if !r.rules.Load().sticky {
 		return
 	}
 	if c, err := resp.Request.Cookie(cookieInstance); err == nil && c.Value == b.id {

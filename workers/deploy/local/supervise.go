@@ -96,6 +96,7 @@ func SuperviseOn(ctx context.Context, dir, listen string, on func(dir string, lo
 	if err != nil {
 		return fmt.Errorf("supervise %s: control socket: %w", dir, err)
 	}
+	defer tuneGarbageCollector()()
 	return newSupervisor(dir, st, log, instances, listen).serve(ctx, l, lock)
 }
 
