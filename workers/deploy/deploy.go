@@ -90,7 +90,7 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 				Message: "with.attempt is required for a status task"}}
 		}
 		r.Attempt = attempt
-		return driver.Settle(ctx, r, to)
+		return withURL(driver.Settle(ctx, r, to))
 	}
 	if err := r.readInputs(job.With); err != nil {
 		return failWithoutChanges("invalid_input", err.Error(), false)
@@ -104,7 +104,16 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	if failed, ok := errors.AsType[*events.TaskError](err); ok && r.Undo == "" && ctx.Err() == nil { // a rollback continues with what the target already has
 		return failWithoutChanges(failed.Code, failed.Message, failed.Retryable)
 	}
-	return driver.Deploy(ctx, r, job.Artifacts, to)
+	return withURL(driver.Deploy(ctx, r, job.Artifacts, to))
+}
+
+// withURL sets the required output "url" to "" if the driver reported none, as for a
+// program without a port.
+func withURL(r events.Result) events.Result {
+	if r.Outcome == events.Succeeded && r.Outputs != nil && r.Outputs["url"] == nil {
+		r.Outputs["url"] = ""
+	}
+	return r
 }
 
 // checkArtifacts returns an error if the environment's target cannot run the

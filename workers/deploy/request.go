@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/net/http/httpguts"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/internal/address"
@@ -55,6 +57,9 @@ type Request struct {
 	Values  map[string]string `json:"-"`
 	// Options are settings of Target that only its driver knows; it moves them here.
 	Options map[string]any `json:"options,omitempty"`
+	// PortOptional means that the driver chose the port in Target, not the user, so the
+	// program need not listen on one.
+	PortOptional bool `json:"portOptional,omitempty"`
 	// Job is the task on this worker, for a driver that runs programs here.
 	Job *workers.Job `json:"-"`
 }
@@ -78,6 +83,12 @@ type Settings struct {
 	Drain         Span              `json:"drain,omitzero"`    // how long requests in flight may take to finish
 	Sticky        bool              `json:"sticky,omitempty"`  // route each client to the same instance
 	Preview       string            `json:"preview,omitempty"` // a header, "X-Preview: yes", that chooses the new version
+	// HealthHeaders are sent with each request for the Health path. They may include Host.
+	HealthHeaders map[string]string `json:"healthHeaders,omitempty"`
+	// HealthStatus is the only status of the Health path that is healthy, if it is set.
+	HealthStatus int `json:"healthStatus,omitempty"`
+	// HealthInterval is the time between health checks after startup.
+	HealthInterval Span `json:"healthInterval,omitzero"`
 	// TrustedProxies are the addresses and CIDR ranges whose forwarding headers the
 	// router keeps. Nil means loopback, and an empty list means none.
 	TrustedProxies []string `json:"trustedProxies,omitzero"`
@@ -100,6 +111,10 @@ const HealthTCP = "tcp"
 func (s Settings) Over(top Settings) Settings {
 	s.Instances, s.Health, s.Preview = cmp.Or(top.Instances, s.Instances), cmp.Or(top.Health, s.Health), cmp.Or(top.Preview, s.Preview)
 	s.HealthTimeout, s.Bake, s.Drain = cmp.Or(top.HealthTimeout, s.HealthTimeout), cmp.Or(top.Bake, s.Bake), cmp.Or(top.Drain, s.Drain)
+	s.HealthStatus, s.HealthInterval = cmp.Or(top.HealthStatus, s.HealthStatus), cmp.Or(top.HealthInterval, s.HealthInterval)
+	if top.HealthHeaders != nil {
+		s.HealthHeaders = top.HealthHeaders
+	}
 	s.Sticky = s.Sticky || top.Sticky
 	if top.Args != nil {
 		s.Args = top.Args
@@ -119,24 +134,22 @@ func (s Settings) Over(top Settings) Settings {
 	return s
 }
 
-// Complete fills in the defaults and returns all validation errors.
+// Complete fills in the defaults and returns all validation errors. Health has no
+// default if HealthCommand is set.
 func (s Settings) Complete() (Settings, error) {
-	s = Settings{Instances: 1, Health: DefaultHealth, HealthTimeout: DefaultHealthTimeout, Bake: DefaultBake, Drain: DefaultDrain}.Over(s)
-	var errs []error
+	s = Settings{Instances: 1, HealthTimeout: DefaultHealthTimeout, Bake: DefaultBake, Drain: DefaultDrain}.Over(s)
+	if s.HealthCommand == nil {
+		s.Health = cmp.Or(s.Health, DefaultHealth)
+	}
+	errs := s.validateHealth()
 	if s.Instances < 1 || s.Instances > 100 {
 		errs = append(errs, fmt.Errorf("instances: %d is not between 1 and 100", s.Instances))
-	}
-	if s.Health != HealthTCP && !strings.HasPrefix(s.Health, "/") {
-		errs = append(errs, fmt.Errorf("health: %q must be a path that starts with /, or %q", s.Health, HealthTCP))
 	}
 	if s.HealthTimeout < 0 || s.Bake < 0 || s.Drain < 0 {
 		errs = append(errs, errors.New("healthTimeout, bake and drain must not be negative"))
 	}
 	if name, value, ok := strings.Cut(s.Preview, ":"); s.Preview != "" && (!ok || strings.TrimSpace(name) == "" || strings.TrimSpace(value) == "") {
 		errs = append(errs, fmt.Errorf("preview: %q must be a header with a value, such as \"X-Preview: yes\"", s.Preview))
-	}
-	if s.HealthCommand != nil && (len(s.HealthCommand) == 0 || s.HealthCommand[0] == "") {
-		errs = append(errs, errors.New("healthCommand: the program name is empty"))
 	}
 	for _, proxy := range s.TrustedProxies {
 		if _, err := address.ParseRange(proxy); err != nil {
@@ -149,6 +162,37 @@ func (s Settings) Complete() (Settings, error) {
 		}
 	}
 	return s, errors.Join(errs...)
+}
+
+// validateHealth returns all errors in the settings of the health check.
+func (s Settings) validateHealth() (errs []error) {
+	isPath := strings.HasPrefix(s.Health, "/")
+	if !isPath && s.Health != HealthTCP && s.Health != "" {
+		errs = append(errs, fmt.Errorf("health: %q must be a path that starts with /, or %q", s.Health, HealthTCP))
+	}
+	if s.HealthCommand != nil && (len(s.HealthCommand) == 0 || s.HealthCommand[0] == "") {
+		errs = append(errs, errors.New("healthCommand: the program name is empty"))
+	}
+	if !isPath && (len(s.HealthHeaders) > 0 || s.HealthStatus != 0) {
+		errs = append(errs, errors.New("healthHeaders and healthStatus apply only to HTTP checks; set health to a path, or remove them"))
+	}
+	if s.HealthStatus != 0 && (s.HealthStatus < 200 || s.HealthStatus > 599) {
+		errs = append(errs, fmt.Errorf("healthStatus: %d is not an HTTP status between 200 and 599", s.HealthStatus))
+	}
+	if s.HealthInterval < 0 {
+		errs = append(errs, errors.New("healthInterval must not be negative"))
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.HealthHeaders)) {
+		switch value := s.HealthHeaders[name]; {
+		case !httpguts.ValidHeaderFieldName(name):
+			errs = append(errs, fmt.Errorf("healthHeaders: %q is not a valid header name", name))
+		case strings.HasPrefix(value, "secret:"):
+			errs = append(errs, fmt.Errorf("healthHeaders.%s: secrets are not supported here; use healthCommand for a check that needs one", name))
+		case !httpguts.ValidHeaderFieldValue(value), strings.EqualFold(name, "Host") && (value == "" || !httpguts.ValidHostHeader(value)):
+			errs = append(errs, fmt.Errorf("healthHeaders.%s: %q is not a valid value for this header", name, value))
+		}
+	}
+	return errs
 }
 
 // artifactPattern matches a digest, optionally preceded by an image name.

@@ -10,8 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// UndoTime is how long a rollback may take beyond the release's own health timeout and
-// drain time.
+// UndoTime is how long a step of a rollback may take beyond the release's own health
+// timeout and drain time.
 const UndoTime = time.Minute
 
 // Rollout is the deployment of one release to a target. A Strategy acts through it so
@@ -130,13 +130,15 @@ func failureResult(err error) events.Result {
 // as little behind as possible.
 func (r *Rollout) undoAll(ctx context.Context) error {
 	limit := UndoTime + time.Duration(r.Release.Settings.HealthTimeout+r.Release.Settings.Drain)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
-	defer cancel()
 	var errs []error
 	for i := len(r.undo) - 1; i >= 0; i-- {
+		// Each step has its own limit, so that a release that is slow to stop does not use
+		// up the time for restarting the previous one.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 		if err := r.undo[i].do(ctx); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", r.undo[i].what, err))
 		}
+		cancel()
 	}
 	r.undo = nil
 	return errors.Join(errs...)

@@ -47,7 +47,8 @@ type Target interface {
 	// group that is not listed gets no traffic.
 	Weights(ctx context.Context, shares map[Group]int) error
 	// Verify sends requests through the public address. It returns an error unless g
-	// responds successfully and stays up under traffic for its bake time.
+	// responds successfully, and stays up under traffic for its bake time without failing
+	// clearly more requests than the live release.
 	Verify(ctx context.Context, g Group) error
 	// Commit durably makes g the live release, so that it is restored when the target
 	// restarts. With an empty g, nothing is live.

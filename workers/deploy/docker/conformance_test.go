@@ -18,8 +18,9 @@ func TestConformance(t *testing.T) {
 		d := newTestDriver(t)
 		s := envScope{d.engine.Info().Installation, "shop"}
 		return &conformance.Site{Driver: d, Kind: "docker", Target: map[string]any{"bind": "127.0.0.1", "healthTimeout": "20s", "bake": "10ms"},
-			Artifacts: workertest.NewArtifacts(),
-			Artifact:  func(version, mode string) string { return buildTestImage(t, d, "conform", version, mode) },
+			Artifacts:     workertest.NewArtifacts(),
+			HealthCommand: []string{programPath, "healthy"},
+			Artifact:      func(version, mode string) string { return buildTestImage(t, d, "conform", version, mode) },
 			Running: func() []string {
 				running := []string{}
 				for _, x := range listContainers(t, c, s, roleInstance) {

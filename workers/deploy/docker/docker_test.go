@@ -200,7 +200,7 @@ func TestDeploy_AppliesContainerOptions(t *testing.T) {
 	named, _, _ := strings.Cut(buildTestImage(t, d), "@")
 	target := map[string]any{"supervisor": named, "bind": "127.0.0.1", "healthTimeout": "30s", "bake": "10ms", "containerPort": 9000, "command": []any{programPath, "conform", "v1"}, "args": []any{"ok"},
 		"healthCommand": []any{programPath, "healthy"}, "networks": []any{shared}, "volumes": []any{s.resourceName() + ":/var/lib/shop:ro"}, "labels": map[string]any{"team": "shop"},
-		"user": "1000:1000", "readOnly": true, "memory": "200m", "cpus": 0.5, "stopTimeout": "20s", "env": map[string]any{"REGION": "north"}}
+		"user": "1000:1000", "readOnly": true, "memory": "200m", "cpus": 0.5, "init": true, "stopTimeout": "20s", "env": map[string]any{"REGION": "north"}}
 	url := requireSuccess(t, d.Deploy(t.Context(), newRequest(1, buildTestImage(t, d, "nothing"), target), nil, testReporter{t}))
 	if got := httpGetBody(url); got != "v1" {
 		t.Fatalf("%s answers %s", url, got)
@@ -210,8 +210,8 @@ func TestDeploy_AppliesContainerOptions(t *testing.T) {
 		t.Fatal(err)
 	}
 	x := found.Container
-	got := []any{x.Config.User, x.Config.Labels["team"], *x.Config.StopTimeout, x.HostConfig.ReadonlyRootfs, x.HostConfig.Memory, x.HostConfig.NanoCPUs, x.HostConfig.Binds, len(x.NetworkSettings.Networks)}
-	want := []any{"1000:1000", "shop", 20, true, int64(200 << 20), int64(5e8), []string{s.resourceName() + ":/var/lib/shop:ro"}, 2}
+	got := []any{x.Config.User, x.Config.Labels["team"], *x.Config.StopTimeout, x.HostConfig.ReadonlyRootfs, x.HostConfig.Memory, x.HostConfig.NanoCPUs, x.HostConfig.Binds, len(x.NetworkSettings.Networks), x.HostConfig.Init}
+	want := []any{"1000:1000", "shop", 20, true, int64(200 << 20), int64(5e8), []string{s.resourceName() + ":/var/lib/shop:ro"}, 2, new(true)}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("the container (-got +want):\n%s", diff)
 	}

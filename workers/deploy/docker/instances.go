@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -181,9 +182,12 @@ func (o containerOptions) toDockerConfig() (*container.Config, *container.HostCo
 		c.Labels = map[string]string{}
 	}
 	if o.StopTimeout > 0 {
-		c.StopTimeout = new(int(time.Duration(o.StopTimeout).Seconds()))
+		c.StopTimeout = new(int(math.Ceil(time.Duration(o.StopTimeout).Seconds())))
 	}
 	h := &container.HostConfig{Binds: o.Volumes, ReadonlyRootfs: o.ReadOnly}
+	if o.Init { // otherwise the engine's default applies
+		h.Init = new(true)
+	}
 	if o.ReadOnly {
 		h.Tmpfs = map[string]string{"/tmp": ""}
 	}

@@ -39,6 +39,7 @@ type containerOptions struct {
 	ReadOnly      bool              `json:"readOnly,omitempty"` // makes the file system read-only, except /tmp
 	Memory        string            `json:"memory,omitempty"`   // for example, 512m
 	CPUs          float64           `json:"cpus,omitempty"`
+	Init          bool              `json:"init,omitempty"`       // runs an init process that forwards signals and reaps zombies
 	StopTimeout   deploy.Span       `json:"stopTimeout,omitzero"` // between SIGTERM and SIGKILL
 }
 
@@ -102,7 +103,7 @@ func (c config) supervisorRequest(r deploy.Request) deploy.Request {
 		return r
 	}
 	r.Options, r.Target = toJSONMap(c.containerOptions), toJSONMap(c.Settings)
-	r.Target["port"] = routerPort
+	r.Target["port"], r.PortOptional = routerPort, c.Port == 0 && c.ContainerPort == 0
 	return r
 }
 

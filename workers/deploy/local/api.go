@@ -3,8 +3,10 @@ package local
 import (
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
@@ -16,6 +18,7 @@ import (
 // only its user can open.
 //
 //	GET  /v1/status                       State
+//	GET  /v1/settings                     the newer settings that it supports
 //	POST /v1/deployments                  deploy.Request → verdict
 //	GET  /v1/deployments?attempt=A        404 when it is not known
 //	GET  /v1/deployments/follow?attempt=A messages, one per line, ending with the result
@@ -57,6 +60,9 @@ func (s *supervisor) handler(down func()) http.Handler {
 		st := s.status()
 		st.Supervisor = os.Getpid()
 		writeResponse(w, st, nil)
+	})
+	mux.HandleFunc("GET /v1/settings", func(w http.ResponseWriter, _ *http.Request) {
+		writeResponse(w, slices.Sorted(maps.Keys(newerSettings(deploy.Request{}))), nil)
 	})
 	mux.HandleFunc("POST /v1/deployments", jsonHandler(func(r deploy.Request) (any, error) {
 		refused, err := s.submit(r)

@@ -20,7 +20,7 @@ func TestTheTargetConforms(t *testing.T) {
 	}
 	conformance.Run(t, func(t *testing.T) *conformance.Site {
 		b := newFixture(t)
-		return &conformance.Site{Driver: b.driver, Kind: "local", Target: b.target, Artifacts: b.artifacts,
+		return &conformance.Site{Driver: b.driver, Kind: "local", Target: b.target, Artifacts: b.artifacts, HealthCommand: []string{"true"},
 			Artifact: func(version, mode string) string {
 				digest, _, err := b.artifacts.Put(t.Context(), version, strings.NewReader(fmt.Sprintf("#!/bin/sh\nHOST=127.0.0.1 exec '%s' conform %s %s\n", self, version, mode)))
 				if err != nil {

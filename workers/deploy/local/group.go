@@ -14,41 +14,40 @@ import (
 	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workers/deploy"
 	"github.com/penstock-cd/penstock/workers/deploy/internal/host"
-	"github.com/penstock-cd/penstock/workers/internal/repeat"
-)
-
-// A live instance that exits is restarted with exponential backoff.
-const (
-	restartDelay    = 200 * time.Millisecond
-	maxRestartDelay = 10 * time.Second
-	stableUptime    = time.Minute // an instance that ran this long did not fail at startup
 )
 
 // group is the instances of one release.
 //
 // A new group's instances are started but not yet in the router. attach adds them to
-// it. After supervise, each instance has a goroutine that restarts it when it exits,
-// until it is removed.
+// it. After supervise, each instance has a goroutine that checks its health and
+// restarts it, until it is removed.
 type group struct {
 	id      deploy.Group
 	release deploy.Release
+	health  healthCheck
 	s       *supervisor
 
-	mu         sync.Mutex
-	instances  []*instance
-	serving    bool // attached to the router
-	supervised bool
+	mu          sync.Mutex
+	instances   []*instance
+	serving     bool // attached to the router
+	supervised  bool
+	noPort      bool // no instance listened on its port at the end of the bake time
+	hasFallback bool // it is the canary, and the live release can take its traffic
 }
 
 // instance is a slot in a group, which outlives restarts. Its mutable fields are
 // guarded by group.mu.
 type instance struct {
-	process    host.Instance
-	previous   host.Instance // the process before the last restart, if any
-	backend    *backend      // nil while it gets no traffic
-	restarts   int
-	failing    int // consecutive restarts after running for less than stableUptime
-	supervised bool
+	process     host.Instance
+	previous    host.Instance // the last process that exited or was stopped as unhealthy, if any
+	previousErr error         // the failed check for which previous was stopped; nil if it exited
+	backend     *backend      // nil until the process first gets traffic
+	routed      bool          // backend gets new requests
+	restarting  bool          // the process is stopping, or is not yet healthy after a restart
+	health      instanceHealth
+	restarts    int
+	failing     int // consecutive restarts after running for less than stableUptime
+	supervised  bool
 
 	ctx     context.Context // canceled when the instance is removed
 	cancel  context.CancelFunc
@@ -91,8 +90,8 @@ func (s *supervisor) logPath(instance string) string {
 
 // startGroup starts n instances of a release, or none on error. The instances in
 // running count toward n.
-func (s *supervisor) startGroup(ctx context.Context, id deploy.Group, r deploy.Release, n int, running ...host.Instance) (*group, error) {
-	g := &group{id: id, release: r, s: s}
+func (s *supervisor) startGroup(ctx context.Context, id deploy.Group, r deploy.Release, health healthCheck, n int, running ...host.Instance) (*group, error) {
+	g := &group{id: id, release: r, health: health, s: s}
 	for _, p := range running {
 		g.instances = append(g.instances, newInstance(p))
 	}
@@ -132,6 +131,7 @@ func (g *group) scale(ctx context.Context, n int, to deploy.Reporter) error {
 	had := len(g.instances)
 	gone := slices.Clone(g.instances[min(n, had):])
 	g.instances = g.instances[:min(n, had)]
+	g.updateRouterLocked()
 	g.mu.Unlock()
 	g.stopInstances(ctx, gone, time.Duration(g.release.Settings.Drain))
 	if n <= had {
@@ -148,9 +148,7 @@ func (g *group) scale(ctx context.Context, n int, to deploy.Reporter) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.instances = append(g.instances, more...)
-	if g.serving {
-		g.attachLocked()
-	}
+	g.updateRouterLocked()
 	if g.supervised {
 		g.superviseLocked()
 	}
@@ -214,7 +212,12 @@ func (g *group) waitInstanceHealthy(ctx context.Context, in *instance, to deploy
 		g.mu.Lock()
 		p, serving := in.process, in.backend != nil
 		g.mu.Unlock()
-		err := awaitHealth(ctx, p, g.release.Settings)
+		err := g.health.await(ctx, p)
+		g.mu.Lock()
+		if !in.supervised { // a restored release is supervised even if this check fails
+			in.health.unhealthy = err != nil
+		}
+		g.mu.Unlock()
 		if err == nil {
 			to.Note(fmt.Sprintf("%s %s healthy after %s", g.id, p, render.Duration(time.Since(p.Started()))))
 			return nil
@@ -250,19 +253,6 @@ func (g *group) running() []host.Instance {
 	return list
 }
 
-// crashed returns an instance that has exited unexpectedly since the group started, or
-// nil.
-func (g *group) crashed() host.Instance {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, in := range g.instances {
-		if in.previous != nil {
-			return in.previous
-		}
-	}
-	return nil
-}
-
 // failure returns a Failure with what was observed of an instance and its last output.
 func (g *group) failure(p host.Instance, code, seen string) error {
 	printed := tail(g.s.logPath(p.Name()), 8<<10)
@@ -280,98 +270,6 @@ func lastLines(text string, n int) string {
 		last = "…" + strings.ToValidUTF8(last[len(last)-500:], "")
 	}
 	return last
-}
-
-// attach puts the instances into the router, which sends them traffic by the
-// weight of the group.
-func (g *group) attach() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.serving = true
-	g.attachLocked()
-}
-
-func (g *group) attachLocked() {
-	for _, in := range g.instances {
-		if in.backend == nil && !hasExited(in.process) {
-			in.backend = g.s.router.add(g.id, in.process.Address(), g.release.Artifact)
-		}
-	}
-}
-
-// supervise keeps the instances running until they are removed.
-func (g *group) supervise() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if !g.supervised {
-		g.supervised = true
-		g.superviseLocked()
-	}
-}
-
-func (g *group) superviseLocked() {
-	for _, in := range g.instances {
-		if !in.supervised {
-			in.supervised = true
-			in.monitor.Go(func() { g.superviseInstance(in) })
-		}
-	}
-}
-
-// superviseInstance restarts the process of in whenever it exits or does not become
-// healthy.
-func (g *group) superviseInstance(in *instance) {
-	pause := restartDelay
-	for {
-		g.mu.Lock()
-		p, b := in.process, in.backend
-		g.mu.Unlock()
-		if b == nil && !hasExited(p) && awaitHealth(in.ctx, p, g.release.Settings) == nil {
-			b = g.s.router.add(g.id, p.Address(), g.release.Artifact)
-			g.setInstance(in, p, b)
-		}
-		if b != nil {
-			select {
-			case <-p.Done():
-			case <-in.ctx.Done():
-				return
-			}
-			g.s.router.remove(b)
-			if time.Since(p.Started()) > stableUptime {
-				pause = restartDelay
-			}
-		}
-		if in.ctx.Err() != nil {
-			return
-		}
-		p.Stop()
-		g.s.log.Warn("instance exited or is unhealthy; restarting it", "group", g.id, "instance", p.String(), "exit", p.Exit(), "pause", pause)
-		if !repeat.Pause(in.ctx, pause) {
-			return
-		}
-		pause = min(2*pause, maxRestartDelay)
-		next, err := g.s.startInstance(in.ctx, g.release, g.id)
-		if err != nil {
-			g.s.log.Error("cannot start instance", "group", g.id, "error", err)
-			next = p // it has exited, so the next iteration retries
-		}
-		g.setInstance(in, next, nil)
-		g.s.pruneFiles() // remove the logs of earlier processes
-	}
-}
-
-func (g *group) setInstance(in *instance, p host.Instance, b *backend) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if in.process != p {
-		in.previous = in.process
-		in.restarts++
-		in.failing++
-		if time.Since(in.process.Started()) > stableUptime {
-			in.failing = 1
-		}
-	}
-	in.process, in.backend = p, b
 }
 
 // stop stops and removes all instances. It is safe to call twice.

@@ -12,7 +12,8 @@
 // The router listens on one port of 127.0.0.1 for the life of the environment. An
 // instance is the artifact, an executable, started with PORT set to a port of 127.0.0.1
 // to listen on. It is healthy when its health path responds. It is stopped with SIGTERM
-// and then SIGKILL, is restarted if it exits, and dies with the supervisor.
+// and then SIGKILL, is restarted if it exits or stays unhealthy (monitor.go), and dies
+// with the supervisor.
 //
 // These rules keep a deployment from running twice or too late:
 //

@@ -52,7 +52,8 @@ func TestMain(m *testing.M) {
 // Mode "crash" prints a line and exits with 7. Mode "late" does the same on the first
 // regular request after a health check came through the router. Mode "proxy" accepts
 // connections and closes them, as a container engine's proxy does while nothing listens
-// in the container. Mode "stubborn" ignores SIGTERM, and so does its child.
+// in the container. Mode "stubborn" ignores SIGTERM, and so does its child. Mode
+// "graceful" exits after SIGTERM once the file $GATE exists.
 func service(version, mode string) {
 	if mode == "crash" {
 		fmt.Println("panic: no database")
@@ -60,6 +61,19 @@ func service(version, mode string) {
 	}
 	if mode == "stubborn" {
 		signal.Ignore(syscall.SIGTERM)
+	}
+	if mode == "graceful" {
+		stop := make(chan os.Signal, 1)
+		signal.Notify(stop, syscall.SIGTERM)
+		go func() {
+			<-stop
+			os.WriteFile(os.Getenv("GATE")+".stopping", nil, 0o600)
+			for !exists(os.Getenv("GATE")) {
+				time.Sleep(5 * time.Millisecond)
+			}
+			os.WriteFile(os.Getenv("GATE")+".finished", nil, 0o600)
+			os.Exit(0)
+		}()
 	}
 	if mode == "proxy" {
 		l, err := net.Listen("tcp", "127.0.0.1:"+os.Getenv("PORT"))

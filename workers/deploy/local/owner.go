@@ -54,7 +54,7 @@ func (st State) Info() events.TargetInfo {
 		}
 		for _, in := range g.Instances {
 			t.Instances++
-			if in.Running && !in.Idle {
+			if in.Running && !in.Idle && !in.Unhealthy {
 				t.Healthy++
 			}
 			t.Restarts = max(t.Restarts, in.Failing)

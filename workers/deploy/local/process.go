@@ -23,8 +23,16 @@ import (
 // its supervisor.
 const markerVariable = "PENSTOCK_SUPERVISOR"
 
-// stopGrace is how long an instance may take to exit after SIGTERM.
-const stopGrace = 5 * time.Second
+const defaultStopTimeout = 5 * time.Second
+
+// stopTimeout returns how long an instance of r may take to exit after SIGTERM.
+func stopTimeout(r deploy.Release) time.Duration {
+	text, _ := r.Options["stopTimeout"].(string)
+	if d, err := time.ParseDuration(text); err == nil {
+		return d
+	}
+	return defaultStopTimeout
+}
 
 // inheritedVariables are the variables that an instance gets from the supervisor.
 // Others are withheld, because a worker's environment may hold credentials.
@@ -68,14 +76,15 @@ func (h *processes) Secrets() host.Secrets {
 
 // process is one started program.
 type process struct {
-	name    string
-	cmd     *exec.Cmd
-	pid     int
-	port    int
-	started time.Time
-	done    chan struct{} // closed once it has exited and its output is complete
-	exit    string        // how it exited; read after done is closed
-	work    string
+	name        string
+	cmd         *exec.Cmd
+	pid         int
+	port        int
+	started     time.Time
+	done        chan struct{} // closed once it has exited and its output is complete
+	exit        string        // how it exited; read after done is closed
+	work        string
+	stopTimeout time.Duration
 }
 
 // Start implements host.Instances.
@@ -84,7 +93,7 @@ func (h *processes) Start(_ context.Context, r deploy.Release, name string, out 
 	if err != nil {
 		return nil, err
 	}
-	p := &process{name: name, port: port, work: filepath.Join(h.dir, workDir, name), done: make(chan struct{})}
+	p := &process{name: name, port: port, work: filepath.Join(h.dir, workDir, name), done: make(chan struct{}), stopTimeout: stopTimeout(r)}
 	if err := os.MkdirAll(p.work, 0o700); err != nil {
 		return nil, err
 	}
@@ -189,7 +198,7 @@ func (p *process) Stop() {
 	signalGroup(p.pid, false)
 	select {
 	case <-p.done:
-	case <-time.After(stopGrace):
+	case <-time.After(p.stopTimeout):
 		signalGroup(p.pid, true)
 		<-p.done
 	}

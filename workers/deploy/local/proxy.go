@@ -177,7 +177,7 @@ func (r *router) countFailure(p *proxyRequest) {
 	}
 	r.failed.Add(1)
 	if len(p.backends) > 0 {
-		r.metrics.record(p.backend().artifact, time.Since(p.began), true)
+		r.record(p.backend(), time.Since(p.began), true)
 	}
 }
 
@@ -198,7 +198,11 @@ func (r *router) rewrite(pr *httputil.ProxyRequest) {
 			p.body.stream = in.Body
 		}
 	}
-	r.rules.Load().proxies.setForwardedHeaders(out.Header, in)
+	proxies := r.rules.Load().proxies
+	if proxyRequestOf(in).isProbe { // its forwarding headers come from healthHeaders
+		proxies = newProxyTrust(nil)
+	}
+	proxies.setForwardedHeaders(out.Header, in)
 }
 
 // RoundTrip sends the request to its backend. If that fails and a retry is safe, it
@@ -214,7 +218,7 @@ func (r *router) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	if !p.isProbe { // the user does not notice, but it counts for that version
-		r.metrics.record(p.backend().artifact, time.Since(p.began), true)
+		r.record(p.backend(), time.Since(p.began), true)
 	}
 	p.backends = append(p.backends, other)
 	p.body.closed.Store(false)
@@ -261,7 +265,7 @@ func (r *router) modifyResponse(resp *http.Response) error {
 	if resp.StatusCode >= 500 {
 		r.serverErrors.Add(1)
 	}
-	r.metrics.record(b.artifact, time.Since(p.began), resp.StatusCode >= 500)
+	r.record(b, time.Since(p.began), resp.StatusCode >= 500)
 	return nil
 }
 

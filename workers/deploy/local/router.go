@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -52,6 +51,7 @@ type router struct {
 	backends []*backend
 	weights  map[deploy.Group]int
 	credit   map[deploy.Group]int // smooth weighted round robin
+	outcomes map[deploy.Group]*outcomes
 	turn     int                  // round robin among the backends of a group
 	idle     chan struct{}        // closed and replaced when a backend has become idle
 	servers  map[int]*http.Server // by port
@@ -63,13 +63,15 @@ type backend struct {
 	group        deploy.Group
 	address      string // host:port
 	artifact     string
+	outcomes     *outcomes       // shared by the backends of its group
 	http1, http2 *http.Transport // a request is sent in the protocol that the client used
 	inFlight     int
 	up           bool
 }
 
 func newRouter(log *slog.Logger, host string) *router {
-	r := &router{log: log, host: host, verifyToken: rand.Text(), credit: map[deploy.Group]int{}, idle: make(chan struct{}), servers: map[int]*http.Server{}}
+	r := &router{log: log, host: host, verifyToken: rand.Text(), credit: map[deploy.Group]int{}, outcomes: map[deploy.Group]*outcomes{},
+		idle: make(chan struct{}), servers: map[int]*http.Server{}}
 	r.handler = r.newReverseProxy()
 	r.setRules(deploy.Settings{}, "")
 	return r
@@ -132,8 +134,16 @@ func (r *router) add(g deploy.Group, address, artifact string) *backend {
 	b.http2.Protocols.SetUnencryptedHTTP2(true)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	b.outcomes = r.outcomesLocked(g)
 	r.backends = append(slices.Clone(r.backends), b)
 	return b
+}
+
+// setUp sets whether a registered instance gets new requests.
+func (r *router) setUp(b *backend, up bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	b.up = up
 }
 
 // retire stops sending requests to an instance, waits up to limit for those in flight,
@@ -270,29 +280,25 @@ func (r *router) drain(ctx context.Context, g deploy.Group, limit time.Duration)
 	}
 }
 
-// check requests path through the router, and expects a successful response from
-// artifact.
-func (r *router) check(ctx context.Context, port int, path, artifact string) error {
+// check requests the health path through the router, and expects a healthy response
+// from group g, which runs release.
+func (r *router) check(ctx context.Context, port int, g deploy.Group, release deploy.Release) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+loopback(port)+path, nil)
+	req, err := newHealthRequest(ctx, loopback(port), release.Settings)
 	if err != nil {
 		return err
 	}
-	req.Header.Set(headerVerify, r.verifyToken+artifact)
+	req.Header.Set(headerVerify, r.verifyToken+string(g))
 	resp, err := plainClient.Do(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	io.Copy(io.Discard, io.LimitReader(resp.Body, 1<<20))
-	if got := resp.Header.Get(HeaderVersion); got != artifact {
-		return fmt.Errorf("GET %s through the router was served by %q, expected %s", path, got, artifact)
+	if got := resp.Header.Get(HeaderVersion); got != release.Artifact {
+		return fmt.Errorf("GET %s through the router was served by %q, expected %s", release.Settings.Health, got, release.Artifact)
 	}
-	if resp.StatusCode >= 400 {
-		return fmt.Errorf("GET %s through the router returned %s", path, resp.Status)
-	}
-	return nil
+	return checkHealthResponse(resp, release.Settings)
 }
 
 // plainClient opens a new connection for each request and does not follow redirects.

@@ -21,9 +21,9 @@ type routingRules struct {
 // cookieInstance names the instance that a session belongs to.
 const cookieInstance = "penstock_instance"
 
-// probeArtifactKey is the context key for the artifact that must serve one of the
+// probeGroupKey is the context key for the group that must serve one of the
 // router's own probes.
-type probeArtifactKey struct{}
+type probeGroupKey struct{}
 
 // choose returns the backend that the request asks for, or nil if there is none.
 // decided means that the weights do not apply. serving matches the backends that get
@@ -35,8 +35,8 @@ func (u *routingRules) choose(req *http.Request, list []*backend, serving, up fu
 		}
 		return nil
 	}
-	if wanted, ok := req.Context().Value(probeArtifactKey{}).(string); ok {
-		return first(func(b *backend) bool { return up(b) && b.artifact == wanted }), true
+	if wanted, ok := req.Context().Value(probeGroupKey{}).(deploy.Group); ok {
+		return first(func(b *backend) bool { return up(b) && b.group == wanted }), true
 	}
 	if u.previewHeader != "" && req.Header.Get(u.previewHeader) == u.previewValue {
 		if b := first(func(b *backend) bool { return up(b) && b.group == u.previewGroup }); b != nil {
@@ -82,12 +82,12 @@ func (r *router) setStickyCookie(resp *http.Response, b *backend) {
 }
 
 // detectProbe reports whether req is one of the router's own probes. If so, the
-// returned request has the artifact that must serve it in its context.
+// returned request has the group that must serve it in its context.
 func (r *router) detectProbe(req *http.Request) (bool, *http.Request) {
 	wanted, own := strings.CutPrefix(req.Header.Get(headerVerify), r.verifyToken)
 	req.Header.Del(headerVerify)
 	if own {
-		req = req.WithContext(context.WithValue(req.Context(), probeArtifactKey{}, wanted))
+		req = req.WithContext(context.WithValue(req.Context(), probeGroupKey{}, deploy.Group(wanted)))
 	}
 	return own, req
 }

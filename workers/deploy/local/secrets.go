@@ -60,17 +60,21 @@ func (s *secretCache) missingReferences() []string {
 // redact removes secret values from a result's error, which may include the output of a
 // health check and is saved to disk.
 func (s *secretCache) redact(r events.Result) events.Result {
+	if r.Error != nil {
+		r.Error = new(*r.Error)
+		r.Error.Message = s.redactText(r.Error.Message)
+	}
+	return r
+}
+
+func (s *secretCache) redactText(text string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	values := map[string]string{}
 	for reference, k := range s.values {
 		values[reference] = k.value
 	}
-	if r.Error != nil {
-		r.Error = new(*r.Error)
-		r.Error.Message = blank.New(values).Text(r.Error.Message)
-	}
-	return r
+	return blank.New(values).Text(text)
 }
 
 // resolve returns the secret values for a release. It falls back to the cached value of

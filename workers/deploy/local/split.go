@@ -30,7 +30,7 @@ func (t *target) Share(_ context.Context, id deploy.Group, weight int) error {
 			return err
 		}
 		g.supervise()
-		beside = &canaryRelease{Release: g.currentRelease(), By: t.attempt, Weight: weight, Since: time.Now().UTC()}
+		beside = &canaryRelease{Release: g.currentRelease(), By: t.attempt, Weight: weight, Since: time.Now().UTC(), NoPort: g.hasNoPort()}
 	}
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()

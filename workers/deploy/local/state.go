@@ -49,6 +49,7 @@ type liveRelease struct {
 	By       string         `json:"by,omitempty"`       // the attempt that made it live, if another one started it
 	Previous string         `json:"previous,omitempty"` // digest that was live before
 	Since    time.Time      `json:"since"`
+	NoPort   bool           `json:"noPort,omitempty"` // the program does not listen on a port
 }
 
 // attempt returns the attempt that made the release live.
@@ -60,6 +61,7 @@ type canaryRelease struct {
 	By      string         `json:"by"` // the attempt that gave it its weight
 	Weight  int            `json:"weight"`
 	Since   time.Time      `json:"since"`
+	NoPort  bool           `json:"noPort,omitempty"` // the program does not listen on a port
 }
 
 // pendingAttempt is a deployment that was accepted and has not finished.
@@ -76,6 +78,15 @@ type attemptResult struct {
 	Attempt string        `json:"attempt"`
 	At      time.Time     `json:"at"`
 	Result  events.Result `json:"result"`
+}
+
+// url returns the router's URL, or "" if there is no router yet or the program has no
+// port.
+func (s *state) url() string {
+	if s.Port == 0 || s.Live != nil && s.Live.NoPort || s.Live == nil && s.Beside != nil && s.Beside.NoPort {
+		return ""
+	}
+	return "http://" + loopback(s.Port)
 }
 
 func (s *state) result(attempt string) (events.Result, bool) {

@@ -17,7 +17,7 @@ type State struct {
 	Dir         string        `json:"dir"`
 	Environment string        `json:"environment,omitempty"`
 	Supervisor  int           `json:"supervisor,omitempty"` // its process id; 0 when it is not running
-	URL         string        `json:"url,omitempty"`        // of the router; "" before the first deployment
+	URL         string        `json:"url,omitempty"`        // of the router; "" before the first deployment, or for a program without a port
 	Live        *Live         `json:"live,omitempty"`       // nil when nothing is live
 	Beside      *Beside       `json:"beside,omitempty"`     // the canary, if one is in progress
 	Groups      []GroupStatus `json:"groups,omitempty"`     // what is running
@@ -57,22 +57,20 @@ type GroupStatus struct {
 
 // InstanceStatus describes one process or container.
 type InstanceStatus struct {
-	Name     string `json:"name"`
-	PID      int    `json:"pid"` // 0 for a container
-	Port     int    `json:"port"`
-	Running  bool   `json:"running"`
-	Idle     bool   `json:"idle,omitempty"` // it is not healthy, or not yet, and gets no traffic
-	Restarts int    `json:"restarts,omitempty"`
-	Failing  int    `json:"failing,omitempty"` // consecutive restarts after running for less than a minute
-	Log      string `json:"log"`               // the path of its log file
+	Name      string `json:"name"`
+	PID       int    `json:"pid"` // 0 for a container
+	Port      int    `json:"port"`
+	Running   bool   `json:"running"`
+	Idle      bool   `json:"idle,omitempty"`      // it is not healthy, or not yet, and gets no traffic
+	Unhealthy bool   `json:"unhealthy,omitempty"` // it fails its health check; it gets traffic only if all instances do
+	Restarts  int    `json:"restarts,omitempty"`
+	Failing   int    `json:"failing,omitempty"` // consecutive restarts after running for less than a minute
+	Log       string `json:"log"`               // the path of its log file
 }
 
 // publicState converts the saved state to a State.
 func publicState(dir string, st state) State {
-	out := State{Dir: dir, Environment: st.Environment, Fence: st.Fence}
-	if st.Port != 0 {
-		out.URL = "http://" + loopback(st.Port)
-	}
+	out := State{Dir: dir, Environment: st.Environment, Fence: st.Fence, URL: st.url()}
 	if l := st.Live; l != nil {
 		out.Live = &Live{Artifact: l.Release.Artifact, Previous: l.Previous, Run: l.Release.Run, Attempt: l.attempt(), Since: l.Since}
 	}
@@ -105,8 +103,8 @@ func (g *group) status() GroupStatus {
 	defer g.mu.Unlock()
 	for _, in := range g.instances {
 		p := in.process
-		one := InstanceStatus{Name: p.Name(), PID: p.PID(), Port: portOf(p.Address()), Running: !hasExited(p), Idle: in.backend == nil,
-			Restarts: in.restarts, Log: g.s.logPath(p.Name())}
+		one := InstanceStatus{Name: p.Name(), PID: p.PID(), Port: portOf(p.Address()), Running: !hasExited(p), Idle: !in.routed,
+			Unhealthy: in.health.unhealthy, Restarts: in.restarts, Log: g.s.logPath(p.Name())}
 		if !one.Running || time.Since(p.Started()) < stableUptime {
 			one.Failing = in.failing
 		}

@@ -178,8 +178,8 @@ func (s *supervisor) restartReleases() error {
 func (s *supervisor) resultAfterCrash(p pendingAttempt, restored error) events.Result {
 	live, beside := s.state.Live, s.state.Beside
 	done := func(artifact, previous string, instances int, since time.Time) events.Result {
-		return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": artifact, "previous": previous,
-			"instances": instances, "url": s.url(), "durationMs": since.Sub(p.Accepted).Milliseconds()}}
+		return s.addURLLocked(events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": artifact, "previous": previous,
+			"instances": instances, "durationMs": since.Sub(p.Accepted).Milliseconds()}})
 	}
 	switch {
 	case restored != nil:
@@ -324,7 +324,7 @@ func (s *supervisor) runDeployment(d *deployment) {
 		result = s.rollout(ctx, d)
 	}
 	if result.Outcome == events.Succeeded {
-		result.Outputs["url"], result.Outputs["durationMs"] = s.url(), time.Since(began).Milliseconds()
+		result.Outputs["durationMs"] = time.Since(began).Milliseconds()
 	}
 	s.addRequestCounts(d.request, &result)
 	result = s.secrets.redact(translateCancellation(result, context.Cause(ctx)))
@@ -333,7 +333,7 @@ func (s *supervisor) runDeployment(d *deployment) {
 		s.vacate(d.request.Action == deploy.ActionRemove)
 	}
 	s.mu.Lock()
-	s.settleLocked(d.request.Attempt, result)
+	s.settleLocked(d.request.Attempt, s.addURLLocked(result))
 	s.mu.Unlock()
 	s.pruneFiles()
 }
@@ -344,7 +344,7 @@ func (s *supervisor) addRequestCounts(r deploy.Request, result *events.Result) {
 	switch {
 	case result.Outcome == events.Succeeded:
 		result.Outputs["requests"], result.Outputs["errors"] = requests, failed
-	case requests > 0 && result.Error != nil && r.Undo == "":
+	case requests > 0 && result.Error != nil && result.Error.Code != codeErrorRate && r.Undo == "":
 		result.Error.Message += fmt.Sprintf("; the new version served %d requests, of which %d failed", requests, failed)
 	}
 }
@@ -380,7 +380,12 @@ func (s *supervisor) rollout(ctx context.Context, d *deployment) events.Result {
 	if d.request.Step > 0 {
 		strategy = deploy.Canary(d.request.Weight)
 	}
-	to := &target{s: s, to: d, attempt: d.request.Attempt, port: conf.Port}
+	to := &target{s: s, to: d, attempt: d.request.Attempt, port: conf.Port,
+		isRollback: d.request.Undo != "" || d.request.Redeploy == events.KindRollback,
+		isPartial:  d.request.Step > 0 && d.request.Weight < 100}
+	if release.Settings.Health == "" && !to.isRollback {
+		to.portReason = s.portReason(ctx, conf.Port != 0 && !d.request.PortOptional)
+	}
 	if d.request.Undo != "" {
 		return deploy.Undo(ctx, strategy, to, release, d.request.Undo, d)
 	}
@@ -443,8 +448,13 @@ func (s *supervisor) pruneFiles() {
 	pruneLogs(s.dir, logs)
 }
 
-// url returns the environment's URL. The caller may hold mu.
-func (s *supervisor) url() string { return "http://" + loopback(s.state.Port) }
+// addURLLocked adds the environment's URL to a successful result, if it has one.
+func (s *supervisor) addURLLocked(r events.Result) events.Result {
+	if url := s.state.url(); url != "" && r.Outcome == events.Succeeded {
+		r.Outputs["url"] = url
+	}
+	return r
+}
 
 // close stops everything. If forget is set, the environment has no live release
 // afterward; otherwise the next supervisor restarts it.

@@ -15,7 +15,8 @@ import (
 
 // config is the "local" part of an environment's target.
 type config struct {
-	Port int `json:"port"` // of the router; 0 picks a free port at the first deployment and keeps it
+	Port        int         `json:"port"`                 // of the router; 0 picks a free port at the first deployment and keeps it
+	StopTimeout deploy.Span `json:"stopTimeout,omitzero"` // between SIGTERM and SIGKILL
 	deploy.Settings
 }
 
@@ -30,8 +31,14 @@ func parseRequest(r deploy.Request) (deploy.Release, config, error) {
 	if c.Port < 0 || c.Port > 65535 {
 		err = errors.Join(err, fmt.Errorf("port: %d is not between 0 and 65535", c.Port))
 	}
+	if c.StopTimeout < 0 {
+		err = errors.Join(err, errors.New("stopTimeout must not be negative"))
+	}
 	if err != nil {
 		return deploy.Release{}, c, fmt.Errorf("environment %q: %w", r.Environment, err)
+	}
+	if c.StopTimeout > 0 {
+		r.Options = map[string]any{"stopTimeout": c.StopTimeout.String()}
 	}
 	return deploy.Release{Artifact: r.Artifact, Run: r.Run, Attempt: r.Attempt, Settings: set, Environ: r.Environ(), Secrets: r.Secrets, Options: r.Options}, c, nil
 }
@@ -43,6 +50,11 @@ type target struct {
 	attempt    string // of this rollout
 	port       int    // the configured port; 0 keeps the current one
 	routerPort int    // the port that the router listens on for this rollout
+
+	isRollback bool      // it restores an earlier version
+	isPartial  bool      // it is a canary step before the last one
+	portReason string    // for the healthCheck of the new release
+	baseline   *baseline // nil until the rollout first changes the weights
 }
 
 var _ deploy.Splitter = (*target)(nil)
@@ -100,7 +112,11 @@ func (t *target) Start(ctx context.Context, r deploy.Release) (deploy.Group, err
 
 func (t *target) start(ctx context.Context, r deploy.Release, running ...host.Instance) (deploy.Group, error) {
 	id := t.s.newGroupID()
-	g, err := t.s.startGroup(ctx, id, r, r.Settings.Instances, running...)
+	health := healthCheck{Settings: r.Settings}
+	if r.Attempt == t.attempt { // not an earlier release that is being restored
+		health.portReason = t.portReason
+	}
+	g, err := t.s.startGroup(ctx, id, r, health, r.Settings.Instances, running...)
 	if err != nil {
 		return "", err
 	}
@@ -124,6 +140,9 @@ func (t *target) Healthy(ctx context.Context, id deploy.Group) error {
 
 // Weights implements deploy.Target.
 func (t *target) Weights(_ context.Context, shares map[deploy.Group]int) error {
+	if t.baseline == nil {
+		t.baseline = new(t.s.liveBaseline())
+	}
 	var newest *group
 	for id := range shares {
 		g, err := t.s.group(id)
@@ -158,22 +177,6 @@ func (t *target) RecordServed() {
 	if err != nil { // this must not delay a rollback
 		t.s.log.Warn("cannot record that the attempt is serving traffic", "attempt", t.attempt, "error", err)
 	}
-}
-
-// Verify implements deploy.Target.
-func (t *target) Verify(ctx context.Context, id deploy.Group) error {
-	g, err := t.s.group(id)
-	if err != nil {
-		return err
-	}
-	if g.release.Settings.Health != deploy.HealthTCP { // a TCP service may not speak HTTP
-		for range g.release.Settings.Instances {
-			if err := t.s.router.check(ctx, t.routerPort, g.release.Settings.Health, g.release.Artifact); err != nil {
-				return &deploy.Failure{Code: "verify_failed", Message: "the new version is healthy but did not respond through the router: " + err.Error(), Retryable: true}
-			}
-		}
-	}
-	return g.bake(ctx, t.to)
 }
 
 // Commit implements deploy.Target.
@@ -216,6 +219,7 @@ func (t *target) Stop(_ context.Context, id deploy.Group) error {
 		return nil // it has been stopped
 	}
 	g.stop()
+	t.s.router.forgetOutcomes(id)
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 	delete(t.s.groups, id)
@@ -276,7 +280,7 @@ func (s *supervisor) commit(g *group, attempt string, port int, chosen bool) err
 			if st.Live != nil {
 				previous = st.Live.Release.Artifact
 			}
-			st.Live = &liveRelease{Release: g.currentRelease(), By: attempt, Previous: previous, Since: time.Now().UTC()}
+			st.Live = &liveRelease{Release: g.currentRelease(), By: attempt, Previous: previous, Since: time.Now().UTC(), NoPort: g.hasNoPort()}
 			st.Beside = nil
 			if st.Port != port {
 				st.Port, st.Chosen = port, chosen

@@ -130,6 +130,9 @@ func (v *taskSession) deploy(ctx context.Context, c *client) (*events.Result, er
 
 // submit transfers the artifact and the secrets, and submits the deployment.
 func (v *taskSession) submit(ctx context.Context, c *client) (*events.Result, error) {
+	if err := v.checkSupport(ctx, c); err != nil {
+		return nil, err
+	}
 	if err := v.transferArtifact(ctx); err != nil {
 		if ctx.Err() != nil {
 			return nil, &unsentError{markUndone(workers.Interrupted(ctx))}
@@ -195,7 +198,7 @@ func (v *taskSession) cancel(task, ctx context.Context, c *client, giveUp func()
 		v.to.Note("cancel: " + err.Error())
 	}
 	release, _, _ := parseRequest(v.request)
-	time.AfterFunc(deploy.UndoTime+cancelMargin+2*time.Duration(release.Settings.HealthTimeout+release.Settings.Drain), giveUp)
+	time.AfterFunc(deploy.UndoTime+cancelMargin+2*(time.Duration(release.Settings.HealthTimeout+release.Settings.Drain)+stopTimeout(release)), giveUp)
 }
 
 // settle asks for the result of an attempt.

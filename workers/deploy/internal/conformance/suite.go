@@ -38,6 +38,8 @@ type Site struct {
 	// Kill stops the supervisor abruptly, like a power failure. It restarts automatically
 	// or with the next task.
 	Kill func()
+	// HealthCommand is a command that succeeds in an instance.
+	HealthCommand []string
 	// Foreign means that the router is not Penstock's, so it has no metrics, sticky
 	// sessions or previews.
 	Foreign bool
@@ -48,7 +50,9 @@ type Site struct {
 
 // builtinRouterTests are the tests that need Penstock's router.
 var builtinRouterTests = []string{"the router knows how each version does", "a canary that dies is not promoted", "a session stays where it is", "a failure after the switch reports that it served",
-	"a rollback moves all traffic together", "a restart replaces every instance", "a missing artifact changes nothing"}
+	"a rollback moves all traffic together", "a restart replaces every instance", "a missing artifact changes nothing",
+	"every strategy rolls back a version that fails requests", "an outage does not block a rollback", "an unhealthy instance is replaced",
+	"health checks send headers", "a worker needs no port"}
 
 // Run runs the suite. open creates an environment that is cleaned up with the test.
 func Run(t *testing.T, open func(t *testing.T) *Site) {
@@ -65,6 +69,11 @@ func Run(t *testing.T, open func(t *testing.T) *Site) {
 		"a rollback moves all traffic together":                      rollbackMovesAllTraffic,
 		"a restart replaces every instance":                          restartReplacesInstances,
 		"a missing artifact changes nothing":                         missingArtifact,
+		"every strategy rolls back a version that fails requests":    failingVersion,
+		"an outage does not block a rollback":                        rollbackDuringOutage,
+		"an unhealthy instance is replaced":                          unhealthyInstance,
+		"health checks send headers":                                 healthHeaders,
+		"a worker needs no port":                                     backgroundWorker,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

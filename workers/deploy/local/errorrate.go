@@ -1,0 +1,117 @@
+package local
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/penstock-cd/penstock/workers/deploy"
+)
+
+// The rule that compares a new version's error rate with the old one's. It is
+// documented in docs/router.md.
+const (
+	minRequests      = 20  // for a rate to count
+	baselineRequests = 100 // the old version's most recent ones
+	finalMargin      = 10  // percentage points, at the end of the bake time
+	earlyMargin      = 50  // percentage points, before the end or without a baseline
+)
+
+const codeErrorRate = "error_rate"
+
+// tally is a number of requests, and how many of them failed.
+type tally struct{ requests, errors int64 }
+
+func (t tally) since(start tally) tally {
+	return tally{t.requests - start.requests, t.errors - start.errors}
+}
+
+func (t tally) String() string {
+	return fmt.Sprintf("%d of %d requests (%d%%)", t.errors, t.requests, 100*t.errors/max(t.requests, 1))
+}
+
+// outcomes counts the requests of one group. Unlike requestMetrics, it tells two
+// releases of the same artifact apart.
+type outcomes struct {
+	requests, errors atomic.Int64
+	failed           [baselineRequests]atomic.Bool // a ring of the most recent requests
+}
+
+func (o *outcomes) add(failed bool) {
+	o.failed[o.requests.Add(1)%baselineRequests].Store(failed)
+	if failed {
+		o.errors.Add(1)
+	}
+}
+
+func (o *outcomes) total() tally {
+	errors := o.errors.Load() // first, so that it never exceeds requests
+	return tally{o.requests.Load(), errors}
+}
+
+// recent returns the tally of the last baselineRequests requests.
+func (o *outcomes) recent() (t tally) {
+	for i := range o.failed {
+		if o.failed[i].Load() {
+			t.errors++
+		}
+	}
+	t.requests = min(o.requests.Load(), baselineRequests)
+	return t
+}
+
+// record counts a request that b responded to, or failed to.
+func (r *router) record(b *backend, took time.Duration, failed bool) {
+	b.outcomes.add(failed)
+	r.metrics.record(b.artifact, took, failed)
+}
+
+func (r *router) outcomesOf(g deploy.Group) *outcomes {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.outcomesLocked(g)
+}
+
+func (r *router) outcomesLocked(g deploy.Group) *outcomes {
+	if r.outcomes[g] == nil {
+		r.outcomes[g] = &outcomes{}
+	}
+	return r.outcomes[g]
+}
+
+func (r *router) forgetOutcomes(g deploy.Group) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.outcomes, g)
+}
+
+// baseline is how the old version was doing just before it lost its traffic.
+type baseline struct {
+	tally
+	isDown bool // it had no instance in the router, so any version is an improvement
+}
+
+func (s *supervisor) liveBaseline() baseline {
+	s.mu.Lock()
+	live := s.live
+	s.mu.Unlock()
+	if live == nil {
+		return baseline{}
+	}
+	return baseline{s.router.outcomesOf(live.id).recent(), !live.isRouted()}
+}
+
+// check returns a *deploy.Failure if the error rate in seen is more than margin
+// percentage points above the baseline.
+func (b baseline) check(seen tally, margin int64) error {
+	old, comparison := b.tally, "the old version failed "+b.String()
+	if old.requests < minRequests {
+		old, margin = tally{requests: 1}, earlyMargin
+		comparison = fmt.Sprintf("without an earlier error rate to compare with, the limit is %d%%", margin)
+	}
+	// The rates are cross-multiplied to avoid rounding.
+	if b.isDown || seen.requests < minRequests || 100*(seen.errors*old.requests-old.errors*seen.requests) <= margin*seen.requests*old.requests {
+		return nil
+	}
+	return &deploy.Failure{Code: codeErrorRate, Message: fmt.Sprintf("the new version failed %s during the bake time; %s", seen, comparison)}
+}
