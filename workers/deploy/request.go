@@ -92,6 +92,16 @@ type Settings struct {
 	// TrustedProxies are the addresses and CIDR ranges whose forwarding headers the
 	// router keeps. Nil means loopback, and an empty list means none.
 	TrustedProxies []string `json:"trustedProxies,omitzero"`
+	// Workers are background processes that run next to the instances, by name.
+	Workers map[string]Worker `json:"workers,omitempty"`
+}
+
+// Worker is a background process of a release. It runs the same artifact with other
+// arguments, and gets no traffic.
+type Worker struct {
+	Args          []string `json:"args"`
+	Instances     int      `json:"instances,omitempty"`     // 0 means 1
+	HealthCommand []string `json:"healthCommand,omitempty"` // without it, a running process is healthy
 }
 
 // Defaults of Settings.
@@ -112,6 +122,9 @@ func (s Settings) Over(top Settings) Settings {
 	s.Instances, s.Health, s.Preview = cmp.Or(top.Instances, s.Instances), cmp.Or(top.Health, s.Health), cmp.Or(top.Preview, s.Preview)
 	s.HealthTimeout, s.Bake, s.Drain = cmp.Or(top.HealthTimeout, s.HealthTimeout), cmp.Or(top.Bake, s.Bake), cmp.Or(top.Drain, s.Drain)
 	s.HealthStatus, s.HealthInterval = cmp.Or(top.HealthStatus, s.HealthStatus), cmp.Or(top.HealthInterval, s.HealthInterval)
+	if top.Workers != nil {
+		s.Workers = top.Workers
+	}
 	if top.HealthHeaders != nil {
 		s.HealthHeaders = top.HealthHeaders
 	}
@@ -141,7 +154,7 @@ func (s Settings) Complete() (Settings, error) {
 	if s.HealthCommand == nil {
 		s.Health = cmp.Or(s.Health, DefaultHealth)
 	}
-	errs := s.validateHealth()
+	errs := slices.Concat(s.validateHealth(), s.validateWorkers())
 	if s.Instances < 1 || s.Instances > 100 {
 		errs = append(errs, fmt.Errorf("instances: %d is not between 1 and 100", s.Instances))
 	}
@@ -190,6 +203,28 @@ func (s Settings) validateHealth() (errs []error) {
 			errs = append(errs, fmt.Errorf("healthHeaders.%s: secrets are not supported here; use healthCommand for a check that needs one", name))
 		case !httpguts.ValidHeaderFieldValue(value), strings.EqualFold(name, "Host") && (value == "" || !httpguts.ValidHostHeader(value)):
 			errs = append(errs, fmt.Errorf("healthHeaders.%s: %q is not a valid value for this header", name, value))
+		}
+	}
+	return errs
+}
+
+var workerNamePattern = regexp.MustCompile(`^[a-z][a-z0-9-]{0,39}$`)
+
+// validateWorkers returns all errors in the settings of the background workers.
+func (s Settings) validateWorkers() (errs []error) {
+	for _, name := range slices.Sorted(maps.Keys(s.Workers)) {
+		w := s.Workers[name]
+		if !workerNamePattern.MatchString(name) {
+			errs = append(errs, fmt.Errorf("workers: %q is not a valid name; use up to 40 lowercase letters, digits and dashes, starting with a letter", name))
+		}
+		if len(w.Args) == 0 {
+			errs = append(errs, fmt.Errorf("workers.%s.args is required; set it to the arguments that start the worker", name))
+		}
+		if w.Instances < 0 || w.Instances > 100 {
+			errs = append(errs, fmt.Errorf("workers.%s.instances: %d is not between 1 and 100", name, w.Instances))
+		}
+		if w.HealthCommand != nil && (len(w.HealthCommand) == 0 || w.HealthCommand[0] == "") {
+			errs = append(errs, fmt.Errorf("workers.%s.healthCommand: the program name is empty", name))
 		}
 	}
 	return errs

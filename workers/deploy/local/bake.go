@@ -33,11 +33,18 @@ func (t *target) Verify(ctx context.Context, id deploy.Group) error {
 			}
 		}
 	}
+	if !t.isPartial {
+		if err := g.startWorkers(ctx, t.to); err != nil {
+			return err
+		}
+	}
 	if err := t.bake(ctx, g, served); err != nil {
 		return err
 	}
-	if err := g.waitHealthy(ctx, t.to); err != nil {
-		return err
+	for _, part := range g.withWorkers() {
+		if err := part.waitHealthy(ctx, t.to); err != nil {
+			return err
+		}
 	}
 	seen := served()
 	if err := t.checkErrorRate(g, seen, finalMargin); err != nil {
@@ -55,14 +62,18 @@ func (t *target) Verify(ctx context.Context, id deploy.Group) error {
 func (t *target) bake(ctx context.Context, g *group, served func() tally) error {
 	baked, cancel := context.WithTimeout(ctx, time.Duration(g.release.Settings.Bake))
 	defer cancel()
-	running := g.running()
-	failed := make(chan error, len(running))
-	for _, p := range running {
-		go func() {
-			if err := t.watchBakingInstance(baked, g, p); err != nil {
-				failed <- err
-			}
-		}()
+	failed := make(chan error)
+	for _, part := range g.withWorkers() {
+		for _, p := range part.running() {
+			go func() {
+				if err := t.watchBakingInstance(baked, part, p); err != nil {
+					select {
+					case failed <- err:
+					case <-baked.Done():
+					}
+				}
+			}()
+		}
 	}
 	tick := time.NewTicker(errorRateInterval)
 	defer tick.Stop()

@@ -22,7 +22,7 @@ func TestTheTargetConforms(t *testing.T) {
 		b := newFixture(t)
 		return &conformance.Site{Driver: b.driver, Kind: "local", Target: b.target, Artifacts: b.artifacts, HealthCommand: []string{"true"},
 			Artifact: func(version, mode string) string {
-				digest, _, err := b.artifacts.Put(t.Context(), version, strings.NewReader(fmt.Sprintf("#!/bin/sh\nHOST=127.0.0.1 exec '%s' conform %s %s\n", self, version, mode)))
+				digest, _, err := b.artifacts.Put(t.Context(), version, strings.NewReader(fmt.Sprintf("#!/bin/sh\nHOST=127.0.0.1 exec '%s' conform %s %s \"$@\"\n", self, version, mode)))
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -25,11 +25,13 @@ type group struct {
 	id      deploy.Group
 	release deploy.Release
 	health  healthCheck
+	worker  string // its name in Settings.Workers, if these are background workers
 	s       *supervisor
 
 	mu          sync.Mutex
 	instances   []*instance
-	serving     bool // attached to the router
+	workers     []*group // see workers.go
+	serving     bool     // attached to the router
 	supervised  bool
 	noPort      bool // no instance listened on its port at the end of the bake time
 	hasFallback bool // it is the canary, and the live release can take its traffic
@@ -257,6 +259,9 @@ func (g *group) running() []host.Instance {
 func (g *group) failure(p host.Instance, code, seen string) error {
 	printed := tail(g.s.logPath(p.Name()), 8<<10)
 	message := fmt.Sprintf("an instance of %s (%s) %s", g.release.Artifact, p, seen)
+	if g.worker != "" {
+		message = fmt.Sprintf("worker %q of %s (%s) %s", g.worker, g.release.Artifact, p, seen)
+	}
 	if last := lastLines(printed, 5); last != "" {
 		message += "; last output: " + last
 	}
@@ -272,11 +277,14 @@ func lastLines(text string, n int) string {
 	return last
 }
 
-// stop stops and removes all instances. It is safe to call twice.
+// stop stops and removes all instances and workers. It is safe to call twice.
 func (g *group) stop() {
 	g.mu.Lock()
 	gone := g.instances
 	g.instances = nil
 	g.mu.Unlock()
+	var workers sync.WaitGroup
+	workers.Go(g.stopWorkers)
 	g.stopInstances(context.Background(), gone, 0)
+	workers.Wait()
 }

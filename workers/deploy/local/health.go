@@ -90,6 +90,8 @@ func (c healthCheck) run(ctx context.Context, p host.Instance, timeout time.Dura
 			return fmt.Errorf("healthCommand passed, but the program does not listen on PORT (%w); %s", err, c.portReason)
 		}
 		return nil
+	case c.Health == "": // a worker without healthCommand only has to run
+		return nil
 	case c.Health == deploy.HealthTCP:
 		return checkTCP(ctx, p.Address())
 	}

@@ -89,6 +89,8 @@ func TestHealth_InvalidSettings(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t)
 	for want, target := range map[string]map[string]any{
+		"workers.jobs.args is required":       {"workers": map[string]any{"jobs": map[string]any{}}},
+		"is not a valid name":                 {"workers": map[string]any{"my jobs": map[string]any{"args": []any{"work"}}}},
 		"between 200 and 599":                 {"healthStatus": 42},
 		"only to HTTP checks":                 {"health": "tcp", "healthStatus": 200},
 		"set health to a path":                {"healthCommand": []any{"true"}, "healthHeaders": map[string]any{"Host": "a"}},

@@ -58,7 +58,8 @@ type GroupStatus struct {
 // InstanceStatus describes one process or container.
 type InstanceStatus struct {
 	Name      string `json:"name"`
-	PID       int    `json:"pid"` // 0 for a container
+	Worker    string `json:"worker,omitempty"` // its name in Settings.Workers, if it is a background worker
+	PID       int    `json:"pid"`              // 0 for a container
 	Port      int    `json:"port"`
 	Running   bool   `json:"running"`
 	Idle      bool   `json:"idle,omitempty"`      // it is not healthy, or not yet, and gets no traffic
@@ -99,6 +100,13 @@ func (s *supervisor) status() State {
 func (g *group) status() GroupStatus {
 	out := GroupStatus{Group: g.id, Artifact: g.release.Artifact, Weight: g.s.router.weight(g.id)}
 	out.InFlight, _ = g.s.router.inFlight(g.id)
+	for _, part := range g.withWorkers() {
+		out.Instances = append(out.Instances, part.instanceStatuses()...)
+	}
+	return out
+}
+
+func (g *group) instanceStatuses() (list []InstanceStatus) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, in := range g.instances {
@@ -108,9 +116,12 @@ func (g *group) status() GroupStatus {
 		if !one.Running || time.Since(p.Started()) < stableUptime {
 			one.Failing = in.failing
 		}
-		out.Instances = append(out.Instances, one)
+		if g.worker != "" {
+			one.Worker, one.Port, one.Idle = g.worker, 0, in.restarting
+		}
+		list = append(list, one)
 	}
-	return out
+	return list
 }
 
 // logs returns the names of the group's log files.

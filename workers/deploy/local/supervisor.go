@@ -120,6 +120,9 @@ func (s *supervisor) restartReleases() error {
 	var keep []deploy.Release
 	if live != nil {
 		keep = append(keep, live.Release)
+		for name := range live.Release.Settings.Workers {
+			keep = append(keep, workerRelease(live.Release, name))
+		}
 	}
 	if beside != nil {
 		keep = append(keep, beside.Release)
@@ -386,6 +389,7 @@ func (s *supervisor) rollout(ctx context.Context, d *deployment) events.Result {
 	if release.Settings.Health == "" && !to.isRollback {
 		to.portReason = s.portReason(ctx, conf.Port != 0 && !d.request.PortOptional)
 	}
+	defer s.stopCanaryWorkers()
 	if d.request.Undo != "" {
 		return deploy.Undo(ctx, strategy, to, release, d.request.Undo, d)
 	}
@@ -434,7 +438,9 @@ func (s *supervisor) pruneFiles() {
 	var logs []string
 	for _, g := range s.groups {
 		inUse = append(inUse, g.release.Artifact)
-		logs = append(logs, g.logs()...)
+		for _, part := range g.withWorkers() {
+			logs = append(logs, part.logs()...)
+		}
 	}
 	for id, d := range s.deployments { // results stay in the state
 		if d.finished() != nil && d.age() > time.Hour {

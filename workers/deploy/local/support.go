@@ -24,6 +24,7 @@ func newerSettings(r deploy.Request) map[string]bool {
 		"healthStatus":   set.HealthStatus != 0,
 		"init":           r.Options["init"] != nil,
 		"stopTimeout":    c.StopTimeout != 0,
+		"workers":        len(set.Workers) > 0,
 	}
 }
 

@@ -180,7 +180,7 @@ func (t *target) RecordServed() {
 }
 
 // Commit implements deploy.Target.
-func (t *target) Commit(_ context.Context, id deploy.Group) error {
+func (t *target) Commit(ctx context.Context, id deploy.Group) error {
 	if id == "" {
 		return t.s.commitNothing()
 	}
@@ -192,7 +192,10 @@ func (t *target) Commit(_ context.Context, id deploy.Group) error {
 	if err := t.s.commit(g, t.attempt, t.routerPort, t.port == 0); err != nil {
 		return err
 	}
-	g.supervise()
+	err = g.startWorkers(ctx, t.to) // only a release that is being restored has none yet
+	for _, part := range g.withWorkers() {
+		part.supervise()
+	}
 	if now := t.s.port(); before != 0 && before != now {
 		go func() { // let requests on the old port finish
 			ctx, cancel := context.WithTimeout(context.Background(), time.Duration(g.release.Settings.Drain))
@@ -200,7 +203,7 @@ func (t *target) Commit(_ context.Context, id deploy.Group) error {
 			t.s.router.closePort(ctx, before)
 		}()
 	}
-	return nil
+	return err
 }
 
 // Drain implements deploy.Target.

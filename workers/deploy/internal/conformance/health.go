@@ -150,3 +150,36 @@ func backgroundWorker(t *testing.T, s *testEnv) {
 	s.wantShares("who answers", 2, map[string]int{"v3": 2})
 	s.want("url after a rollback", s.mustDo(undo(server, v1)).Outputs["url"], any(""))
 }
+
+func workersNextToServer(t *testing.T, s *testEnv) {
+	jobs := map[string]any{"args": []any{"worker"}, "instances": 2}
+	s.site.Target["workers"] = map[string]any{"jobs": jobs, "mail": map[string]any{"args": []any{"worker"}, "healthCommand": s.site.HealthCommand}}
+	v1, v2 := s.site.Artifact("v1", "ok"), s.site.Artifact("v2", "ok")
+	s.mustDo(deployment(v2, "blue-green"))
+	s.mustDo(deployment(v1, "rolling"))
+	s.wantOnly(v1, 5)
+	s.wantShares("only servers get traffic", 10, map[string]int{"v1": 10})
+	s.site.Kill()
+	s.mustDo(step(v2, 1, 50))
+	s.want("instances during a canary", len(s.site.Running()), 6)
+
+	jobs["args"] = []any{"crash"}
+	s.mustDo(undo(v2, v1))
+	s.mustDo(step(v2, 1, 50))
+	for _, with := range []map[string]any{step(v2, 2, 100), deployment(v2, "recreate")} {
+		with["bake"] = "5m"
+		if r := s.do(t.Context(), with); r.Error == nil || !strings.Contains(r.Error.Message, `worker "jobs"`) || r.Facts[deploy.FactUndone] != true {
+			t.Fatalf("%v: %s %+v", with, r.Outcome, r.Error)
+		}
+		s.want("instances after a worker crashed", len(s.site.Running()), 6)
+	}
+	s.mustDo(undo(v2, v1))
+	s.wantOnly(v1, 5)
+
+	jobs["args"] = []any{"worker"}
+	s.mustDo(step(v2, 1, 50))
+	s.mustDo(step(v2, 2, 100))
+	s.wantOnly(v2, 5)
+	s.mustDo(undo(v2, ""))
+	s.wantOnly("", 0)
+}

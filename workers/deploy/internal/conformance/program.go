@@ -25,11 +25,15 @@ import (
 //	GET  /healthz  health; 500 in mode "sick", and after a request for /sicken; in mode
 //	               "strict", 400 unless Host is shop.example, 301 unless forwarded from HTTPS
 //
-// In mode "worker" it listens on no port. Otherwise it listens on all addresses of
-// its host or container, unless HOST restricts it to loopback.
+// If its last argument is "crash", it exits; if that is "worker", it listens on no port.
+// Otherwise it listens on all addresses of its host or container, unless HOST restricts
+// it to loopback.
 func Main(args []string) {
 	fmt.Println("version", args[0])
-	if args[1] == "worker" {
+	if args[len(args)-1] == "crash" {
+		os.Exit(7)
+	}
+	if args[len(args)-1] == "worker" {
 		reservePort()
 		time.Sleep(time.Hour)
 	}

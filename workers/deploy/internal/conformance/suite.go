@@ -52,7 +52,7 @@ type Site struct {
 var builtinRouterTests = []string{"the router knows how each version does", "a canary that dies is not promoted", "a session stays where it is", "a failure after the switch reports that it served",
 	"a rollback moves all traffic together", "a restart replaces every instance", "a missing artifact changes nothing",
 	"every strategy rolls back a version that fails requests", "an outage does not block a rollback", "an unhealthy instance is replaced",
-	"health checks send headers", "a worker needs no port"}
+	"health checks send headers", "a worker needs no port", "workers follow the live version"}
 
 // Run runs the suite. open creates an environment that is cleaned up with the test.
 func Run(t *testing.T, open func(t *testing.T) *Site) {
@@ -74,6 +74,7 @@ func Run(t *testing.T, open func(t *testing.T) *Site) {
 		"an unhealthy instance is replaced":                          unhealthyInstance,
 		"health checks send headers":                                 healthHeaders,
 		"a worker needs no port":                                     backgroundWorker,
+		"workers follow the live version":                            workersNextToServer,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
