@@ -54,7 +54,7 @@ func layout(replicas int, maxStore int64) []streamSpec {
 	audit := jetstream.StreamConfig{
 		Name: events.StreamAudit, Description: "the audit log",
 		Subjects: []string{"penstock.audit.>"},
-		Discard:  jetstream.DiscardNew, AllowAtomicPublish: true, DenyDelete: true, DenyPurge: true, Compression: jetstream.S2Compression,
+		Discard:  jetstream.DiscardNew, AllowAtomicPublish: true, DenyDelete: true, DenyPurge: true, Compression: journal.Compression(replicas),
 	}
 	reserved := audit // the configuration from before the audit log was in use
 	reserved.Subjects, reserved.AllowAtomicPublish = []string{"penstock.audit.*"}, false
@@ -73,7 +73,7 @@ func layout(replicas int, maxStore int64) []streamSpec {
 		{account: events.AccountWork, share: 15, config: jetstream.StreamConfig{
 			Name: events.StreamOutput, Description: "task output",
 			Subjects: []string{"penstock.output.>"},
-			Discard:  jetstream.DiscardOld, MaxAge: OutputAge, DenyDelete: true, Compression: jetstream.S2Compression,
+			Discard:  jetstream.DiscardOld, MaxAge: OutputAge, DenyDelete: true, Compression: journal.Compression(replicas),
 		}},
 		{account: events.AccountWork, share: 25, config: jetstream.StreamConfig{
 			// An object store without rollup, which would let any worker wipe the store with one
@@ -368,7 +368,7 @@ func recreateStream(ctx context.Context, js jetstream.JetStream, s jetstream.Str
 }
 
 // streamDrift lists the settings in which a stream differs from what Penstock relies
-// on. Operators are free to change MaxBytes.
+// on. Operators are free to change MaxBytes and the compression.
 func streamDrift(got, want jetstream.StreamConfig) []string {
 	var list []string
 	differ := func(name string, got, want any) {
@@ -379,7 +379,6 @@ func streamDrift(got, want jetstream.StreamConfig) []string {
 	differ("subjects", sorted(unmarkedSubjects(got)), sorted(want.Subjects))
 	differ("retention", got.Retention, want.Retention)
 	differ("storage", got.Storage, want.Storage)
-	differ("compression", got.Compression, want.Compression)
 	differ("replicas", got.Replicas, want.Replicas)
 	differ("discard policy", got.Discard, want.Discard)
 	differ("discard policy per subject", got.DiscardNewPerSubject, want.DiscardNewPerSubject)

@@ -118,3 +118,13 @@ func TestStaleReplica(t *testing.T) {
 		}
 	})
 }
+
+func TestStreams_AreCompressedOnlyWithOneReplica(t *testing.T) {
+	for replicas, want := range map[int]jetstream.StoreCompression{1: jetstream.S2Compression, 3: jetstream.NoCompression} {
+		for _, config := range journal.Streams(replicas) {
+			if config.Compression != want {
+				t.Errorf("%s with %d replicas has compression %s, want %s", config.Name, replicas, config.Compression, want)
+			}
+		}
+	}
+}

@@ -23,6 +23,18 @@ const (
 	headerRoom = 1 << 10
 )
 
+// Compression returns the compression for a new stream of records or output.
+//
+// Replicated streams are not compressed. Before version 2.15.4, a NATS server that
+// restarts after a crash can truncate its replica while it compresses the last block,
+// and then append to that block, which leaves it unreadable.
+func Compression(replicas int) jetstream.StoreCompression {
+	if replicas > 1 {
+		return jetstream.NoCompression
+	}
+	return jetstream.S2Compression
+}
+
 // Streams returns the configuration of the journal's streams, LOG and CKPT, with the
 // given replica count (1 for an embedded server, 3 in a cluster). Their messages cannot
 // be deleted, rolled up or expired. When full, they reject new messages instead of
@@ -32,7 +44,7 @@ func Streams(replicas int) []jetstream.StreamConfig {
 		Retention:          jetstream.LimitsPolicy,
 		Discard:            jetstream.DiscardNew,
 		Storage:            jetstream.FileStorage,
-		Compression:        jetstream.S2Compression,
+		Compression:        Compression(replicas),
 		Replicas:           replicas,
 		MaxMsgSize:         maxMessage,
 		MaxMsgs:            -1,
@@ -90,7 +102,7 @@ func ensureStream(ctx context.Context, js jetstream.JetStream, cfg jetstream.Str
 }
 
 // configDiff lists the differences that affect correctness or security. Operators are
-// free to change MaxBytes and the description.
+// free to change MaxBytes, the compression and the description.
 func configDiff(want, have jetstream.StreamConfig) []string {
 	var diff []string
 	check := func(name string, want, have any) {
@@ -102,7 +114,6 @@ func configDiff(want, have jetstream.StreamConfig) []string {
 	check("retention", want.Retention, have.Retention)
 	check("discard", want.Discard, have.Discard)
 	check("storage", want.Storage, have.Storage)
-	check("compression", want.Compression, have.Compression)
 	check("num_replicas", max(want.Replicas, 1), have.Replicas)
 	check("max_age", want.MaxAge, have.MaxAge)
 	check("max_msg_size", want.MaxMsgSize, have.MaxMsgSize)
