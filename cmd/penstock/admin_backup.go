@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -151,7 +150,7 @@ new-epoch). A failed restore removes what it created and can be retried.`,
 			if workers, needed := engine.NeedTaskKey(o.Dir); needed && o.External == "" && o.Creds == "" && o.Context == "" {
 				a.printNote("the backup contains no keys: copy the old server's task-key.pem to %s before the first start, or these workers will reject their tasks until they get new credentials: %s", o.Dir, strings.Join(workers, ", "))
 			}
-			a.printNote("credentials were restored as of %s: check penstock auth list and revoke those of users who have left since", formatTime(m.Began))
+			a.printNote("credentials were restored as of %s: check penstock auth list and revoke those of users who have left since", a.formatTime(m.Began))
 			a.printNote("all runs are stopped: start the server, check what is deployed, then run penstock admin new-epoch --all --reason TEXT")
 			return nil
 		},
@@ -173,6 +172,6 @@ func (a *app) printBackup(m *engine.BackupManifest, path string) error {
 		t.addRow(s.Name, fmt.Sprint(contents.Messages), fmt.Sprint(contents.LastSeq), fmt.Sprint(s.Bytes))
 	}
 	t.print(a.stdout, "")
-	printFields(a.stdout, "", "Backup", path, "Created", m.Began.Format(time.RFC3339), "Version", m.Version)
+	printFields(a.stdout, "", "Backup", path, "Created", a.formatTime(m.Began), "Version", m.Version)
 	return nil
 }

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 func (a *app) adminEpochCommand() *cobra.Command {
@@ -79,7 +79,7 @@ func (a *app) runNewEpoch(ctx context.Context, q events.NewEpoch, reason string,
 	}
 	if !yes {
 		printEpochs(a.stderr, stopped)
-		if err := a.confirm(ctx, "resume "+formatCount(len(stopped.Epochs), "partition")+" with the remaining data", "nothing was changed"); err != nil {
+		if err := a.confirm(ctx, "resume "+render.Count(len(stopped.Epochs), "partition")+" with the remaining data", "nothing was changed"); err != nil {
 			return err
 		}
 	}
@@ -94,6 +94,8 @@ func (a *app) runNewEpoch(ctx context.Context, q events.NewEpoch, reason string,
 	return printResult(a, done, func(events.Epochs) { printEpochs(a.stdout, done) })
 }
 
+// printEpochs prints why partitions stopped and what they lost, and then which of them
+// were resumed.
 func printEpochs(w io.Writer, list events.Epochs) {
 	var resumed []int
 	var stopped []events.StoppedPartition // partitions with a stop reason but no further details
@@ -107,23 +109,19 @@ func printEpochs(w io.Writer, list events.Epochs) {
 	for _, line := range events.StoppedLines(stopped) {
 		fmt.Fprintln(w, oneLine(line))
 	}
-	if len(resumed) > 0 {
-		fmt.Fprintln(w, events.PartitionNames(resumed), "resumed")
-	}
 	for _, e := range list.Epochs {
 		if len(e.Lost)+len(e.Problems) == 0 {
 			continue
 		}
-		if e.Resumed {
-			fmt.Fprintf(w, "partition %d was stopped: %s\n", e.Partition, oneLine(strings.TrimPrefix(e.Stopped, fmt.Sprintf("partition %d: ", e.Partition))))
-		} else {
-			fmt.Fprintln(w, oneLine(events.StoppedLines([]events.StoppedPartition{{Partition: e.Partition, Reason: e.Stopped}})[0]))
-		}
+		fmt.Fprintln(w, oneLine(events.StoppedLines([]events.StoppedPartition{{Partition: e.Partition, Reason: e.Stopped}})[0]))
 		for _, line := range e.Lost {
 			fmt.Fprintf(w, "  lost   %s\n", oneLine(line))
 		}
 		for _, line := range e.Problems {
 			fmt.Fprintf(w, "  found  %s\n", oneLine(line))
 		}
+	}
+	if len(resumed) > 0 {
+		fmt.Fprintln(w, events.PartitionNames(resumed), "resumed")
 	}
 }

@@ -14,10 +14,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/parse"
-	"github.com/spf13/cobra"
 )
 
 func (a *app) applyCommand() *cobra.Command {
@@ -66,7 +68,7 @@ that the server watches must be changed there.`,
 				err = a.warnAboutLegacySource(cmd.Context(), legacySourceName(files))
 			}
 			if err == nil && len(unread) > 0 {
-				return usagef("cannot read %s; the other files were applied", formatCount(len(unread), "file"))
+				return usagef("cannot read %s; the other files were applied", render.Count(len(unread), "file"))
 			}
 			return err
 		},
@@ -97,7 +99,7 @@ func (a *app) applyDefinitions(ctx context.Context, request events.Apply, dryRun
 		}
 		removed := definitionsWithChange(preview, "removed")
 		if len(removed) > 0 && !interactive {
-			return usagef("%s would be removed: %s", formatCount(len(removed), "definition"), strings.Join(removed, ", ")).withHint("confirm with --yes")
+			return usagef("%s would be removed: %s", render.Count(len(removed), "definition"), strings.Join(removed, ", ")).withHint("confirm with --yes")
 		}
 		if lines := formatApplyPreview(preview); interactive && len(lines) > 0 {
 			a.printNote("%s", strings.Join(lines, "\n"))
@@ -198,7 +200,7 @@ func (a *app) printApplied(applied events.Applied, sent []events.SourceFile, dry
 	}
 	if bad := countErrors(applied.Problems); refused > 0 || bad > 0 {
 		return &failure{exitCode: exitUsage, code: events.CodeInvalid,
-			message: fmt.Sprintf("%s in the definitions; documents with problems were not applied", formatCount(max(refused, bad), "problem"))}
+			message: fmt.Sprintf("%s in the definitions; documents with problems were not applied", render.Count(max(refused, bad), "problem"))}
 	}
 	return nil
 }
@@ -266,15 +268,6 @@ func countErrors(raw []json.RawMessage) (n int) {
 		}
 	}
 	return n
-}
-
-// formatCount returns n with the singular or plural noun: "1 document", "2
-// documents".
-func formatCount(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // defaultSourceName returns the source name to use without --source. It includes the
@@ -349,7 +342,7 @@ func (a *app) warnAboutLegacySource(ctx context.Context, path string) error {
 	}
 	if len(left) > 0 {
 		a.printNote("%s not pruned: an earlier version applied them from source %q, which may be another repository: %s\nto remove them: penstock apply -f FILE --source %s --prune, where FILE has only the definitions to keep",
-			formatCount(len(left), "definition"), path, stripControlChars(strings.Join(left, ", ")), path)
+			render.Count(len(left), "definition"), path, stripControlChars(strings.Join(left, ", ")), path)
 	}
 	return nil
 }

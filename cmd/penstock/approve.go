@@ -8,9 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/workflows"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // decisionTTL is how long a decision stays valid in transit. It is short because
@@ -230,26 +232,31 @@ func decisionCommandName(decision string) string {
 		events.Withdraw: "withdraw", events.Delegate: "delegate", events.Escalate: "escalate", events.NameAuthors: "authors"}[decision]
 }
 
-// describeSubmittedDecision returns the start of the confirmation line for a
-// decision. The approval's state follows it.
-func describeSubmittedDecision(d events.Decide) string {
+// describeSubmittedDecision returns the confirmation of a decision, such as "Approved
+// run k3f9 in state approve".
+func (a *app) describeSubmittedDecision(d events.Decide) string {
+	subject := "run " + d.Run + " in state " + d.State
 	switch d.Decision {
 	case events.Defer:
-		return "approved, effective " + formatTime(d.NotBefore) + ":"
+		return "Approved " + subject + ", effective " + a.formatTime(d.NotBefore)
 	case events.RequestChanges:
-		return "requested changes to"
+		return "Requested changes to " + subject
 	case events.Delegate:
-		return "delegated to " + d.To + ":"
+		return "Delegated your decision on " + subject + " to " + d.To
+	case events.Withdraw:
+		return "Withdrew your decision on " + subject
+	case events.Escalate:
+		return "Escalated the approval of " + subject
 	case events.NameAuthors:
-		return "set the authors for"
+		return "Set the authors of run " + d.Run
 	}
-	return d.Decision
+	return render.Capitalize(render.Decision(d.Decision)) + " " + subject
 }
 
 // selectOpenApproval returns the open approval in state, or the only open approval
 // if state is empty.
 func selectOpenApproval(why events.WhyView, state string) (events.WaitReason, error) {
-	open := slices.DeleteFunc(slices.Clone(why.Waiting), func(r events.WaitReason) bool { return r.What != "approval" })
+	open := slices.DeleteFunc(slices.Clone(why.Waiting), func(r events.WaitReason) bool { return r.What != events.WaitApproval })
 	var names []string
 	for _, r := range open {
 		if r.State == state || state == "" && len(open) == 1 {
@@ -261,7 +268,7 @@ func selectOpenApproval(why events.WhyView, state string) (events.WaitReason, er
 	switch {
 	case run.Status == "done":
 		return events.WaitReason{}, (&failure{exitCode: exitFailed, code: events.CodeConflict,
-			message: fmt.Sprintf("run %s has ended (%s) and has no open approval", run.ID, run.Outcome)}).withHint("penstock why %s", run.ID)
+			message: fmt.Sprintf("run %s %s, so it has no open approval", run.ID, render.Outcome(run.Outcome))}).withHint("penstock why %s", run.ID)
 	case len(open) == 0:
 		return events.WaitReason{}, (&failure{exitCode: exitFailed, code: events.CodeConflict,
 			message: fmt.Sprintf("run %s is not waiting for approval; it is in state %s", run.ID, run.State)}).withHint("penstock why %s", run.ID)
@@ -302,11 +309,11 @@ func commitChangeFields(c events.ChangeView) []string {
 	text := shortCommit(c.Commit) + " replaces " + shortCommit(c.Deployed)
 	switch {
 	case c.Back && c.Total > 0:
-		text += ", removing " + formatCount(c.Total, "commit")
+		text += ", removing " + render.Count(c.Total, "commit")
 	case c.Back:
 		text += ", which is newer"
 	case c.Total > 0:
-		text += ", " + formatCount(c.Total, "commit")
+		text += ", " + render.Count(c.Total, "commit")
 	}
 	if c.Note != "" {
 		text += "; " + c.Note
@@ -345,22 +352,26 @@ func (a *app) printDecisionResult(ctx context.Context, d events.Decide, answer e
 		}
 		return a.printJSON(out)
 	}
-	fmt.Fprintf(a.stdout, "%s %s in run %s (record %d)\n", colorize(a.stdout, d.Decision, oneLine(describeSubmittedDecision(d))), oneLine(d.State), oneLine(d.Run), answer.Record)
+	fmt.Fprintf(a.stdout, "%s (record %d)\n", colorize(a.stdout, d.Decision, oneLine(a.describeSubmittedDecision(d))), answer.Record)
 	if err != nil {
 		a.printNote("run penstock why %s to see what is still missing", d.Run)
 		return nil
 	}
 	for _, r := range why.Waiting {
-		if r.What == "approval" && r.State == d.State {
-			fmt.Fprintf(a.stdout, "still missing: %s\n", oneLine(strings.Join(r.Missing, "; ")))
+		if r.What == events.WaitApproval && r.State == d.State {
+			if sentences, typed := a.describeWait(r, a.now()); typed {
+				fmt.Fprintln(a.stdout, oneLine(sentences[0]))
+			} else {
+				fmt.Fprintf(a.stdout, "Still missing: %s\n", oneLine(strings.Join(r.Missing, "; ")))
+			}
 			return nil
 		}
 	}
 	if why.Run.Status == "done" {
-		fmt.Fprintf(a.stdout, "approval closed; the run has ended: %s\n", oneLine(why.Run.Outcome))
+		fmt.Fprintf(a.stdout, "The approval is closed, and the run %s\n", oneLine(render.Outcome(why.Run.Outcome)))
 		return nil
 	}
-	fmt.Fprintf(a.stdout, "approval closed; the run is now in state %s\n", oneLine(why.Run.State))
+	fmt.Fprintf(a.stdout, "The approval is closed, and the run is now in state %s\n", oneLine(why.Run.State))
 	return nil
 }
 
@@ -389,7 +400,7 @@ func (a *app) selectPendingRun(ctx context.Context, verb string) (string, error)
 			return "", err
 		}
 		me = cmp.Or(why.You, me)
-		if slices.ContainsFunc(why.Waiting, func(r events.WaitReason) bool { return r.What == "approval" && canDecide(r, me) }) {
+		if why.Run.You || slices.ContainsFunc(why.Waiting, func(r events.WaitReason) bool { return r.What == events.WaitApproval && canDecide(r, me) }) {
 			mine = append(mine, run)
 		}
 	}
@@ -402,7 +413,7 @@ func (a *app) selectPendingRun(ctx context.Context, verb string) (string, error)
 	}
 	t := table{header: []string{"", "RUN", "WORKFLOW", "AGE", "TITLE"}}
 	for i, r := range mine {
-		t.addRow(fmt.Sprint(i+1), r.ID, r.Workflow, formatDuration(a.now().Sub(r.StartedAt)), r.Title)
+		t.addRow(fmt.Sprint(i+1), r.ID, r.Workflow, render.Duration(a.now().Sub(r.StartedAt)), r.Title)
 	}
 	t.print(a.stderr, "")
 	if !a.interactive {
@@ -417,13 +428,10 @@ func (a *app) selectPendingRun(ctx context.Context, verb string) (string, error)
 
 // canDecide reports whether the named user may be eligible to decide on an approval.
 // Only the server knows group membership, so if a group is eligible, so is every
-// user who is not excluded by name.
+// user who is not listed by name.
 func canDecide(r events.WaitReason, name string) bool {
-	if slices.Contains(r.Can, name) {
-		return true
+	if i := slices.IndexFunc(r.People, func(p events.PersonView) bool { return p.User == name }); i >= 0 {
+		return r.People[i].Can
 	}
-	excluded := slices.ContainsFunc(r.Cannot, func(why string) bool {
-		return strings.HasPrefix(why, name+" ") || strings.HasPrefix(why, name+":")
-	})
-	return !excluded && slices.ContainsFunc(r.Can, func(who string) bool { return strings.HasPrefix(who, "members of ") })
+	return slices.Contains(r.Can, name) || slices.ContainsFunc(r.People, func(p events.PersonView) bool { return p.Group != "" && p.Can })
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-func whyPendingApproval(missing ...string) events.WhyView {
-	return events.WhyView{Run: waitingRun(), Short: "waits for an approval", Waiting: []events.WaitReason{approvalWaitReason(missing...)}}
+func whyPendingApproval() events.WhyView {
+	return events.WhyView{Run: waitingRun(), Waiting: waitingRun().Waiting}
 }
 
 // newFakeWithWaitingRun returns a fake engine with a run that is waiting for
@@ -24,7 +24,7 @@ func newFakeWithWaitingRun(t *testing.T) *fakeEngine {
 
 func TestApprove_BindsToShownContent(t *testing.T) {
 	f := newFakeWithWaitingRun(t)
-	short := whyPendingApproval("1 release-manager") // a run.why response omits the run's inputs
+	short := whyPendingApproval() // a run.why response omits the run's inputs
 	short.Run.Inputs, short.Run.Path = nil, nil
 	f.stubResults(events.VerbWhy, short, events.WhyView{Run: doneRun("succeeded")})
 	f.stubResults(events.VerbDecide, nil)
@@ -41,7 +41,7 @@ func TestApprove_BindsToShownContent(t *testing.T) {
 
 func TestApprove_ShowsIncomingCommits(t *testing.T) {
 	f := newFakeWithWaitingRun(t)
-	f.stubResults(events.VerbWhy, whyPendingApproval("1 release-manager"))
+	f.stubResults(events.VerbWhy, whyPendingApproval())
 	f.stubResults(events.VerbDecide, nil)
 	f.stubResults(events.VerbChanges, events.Changes{Changes: []events.ChangeView{{Environment: "production", Deployed: "8d1c0b2", Commit: "4f3f3a4", Total: 1, Complete: true,
 		Commits: []events.Commit{{Commit: "4f3f3a4", Subject: "Round \x1b[31mtotals", Author: "ana"}}}}})
@@ -55,17 +55,38 @@ func TestApprove_ShowsIncomingCommits(t *testing.T) {
 
 func TestApprove_ShowsMissingApprovals(t *testing.T) {
 	f := newFakeWithWaitingRun(t)
-	f.stubResults(events.VerbWhy, whyPendingApproval("2 release-managers"), whyPendingApproval("1 release-manager"))
 	f.stubResults(events.VerbDecide, nil)
-	got := runCLI(t, "approve", runID, "approve", "--yes")
-	if got.code != 0 || !strings.Contains(got.out, "still missing: 1 release-manager\n") {
-		t.Errorf("exit %d\n%s", got.code, got.out)
+	before, olderServer := whyPendingApproval(), whyPendingApproval()
+	before.Waiting[0].Seats[0].Taken = 0
+	olderServer.Waiting[0].Summary, olderServer.Waiting[0].Missing = "waits for approval", []string{"1 release-manager"}
+	for want, after := range map[string]events.WhyView{
+		"Waiting for release-manager to approve production (1 of 2 approvals)\n": whyPendingApproval(),
+		"Still missing: 1 release-manager\n":                                     olderServer,
+	} {
+		f.stubResults(events.VerbWhy, before, after)
+		if got := runCLI(t, "approve", runID, "approve", "--yes"); got.code != 0 || !strings.HasSuffix(got.out, want) {
+			t.Errorf("exit %d, want %q\n%s", got.code, want, got.out)
+		}
+	}
+}
+
+func TestCanDecide(t *testing.T) {
+	r := events.WaitReason{People: []events.PersonView{{User: "marta", Can: true}, {User: "ana", Code: events.CannotAuthor}}}
+	if !canDecide(r, "marta") || canDecide(r, "ana") || canDecide(r, "zoe") {
+		t.Error("without an eligible group, only marta can decide")
+	}
+	r.People = append(r.People, events.PersonView{Group: "leads", Can: true})
+	if canDecide(r, "ana") || !canDecide(r, "zoe") {
+		t.Error("an eligible group admits unlisted users, but not excluded ones")
+	}
+	if !canDecide(events.WaitReason{Can: []string{"marta"}}, "marta") {
+		t.Error("without People, a user listed in Can must be able to decide")
 	}
 }
 
 func TestReject_SendsGivenContentDigest(t *testing.T) {
 	f := newFakeWithWaitingRun(t)
-	f.stubResults(events.VerbWhy, whyPendingApproval("1 release-manager"))
+	f.stubResults(events.VerbWhy, whyPendingApproval())
 	f.stubError(events.VerbDecide, events.CodeConflict, "what is approved has changed since it was shown")
 	got := runCLI(t, "reject", runID, "--content", "sha256:old")
 	if d := lastRequest[events.Decide](f, events.VerbDecide); got.code != exitFailed || d.Content != "sha256:old" || d.Decision != events.Reject {
@@ -75,7 +96,7 @@ func TestReject_SendsGivenContentDigest(t *testing.T) {
 
 func TestApprove_DeniedExitsWith4(t *testing.T) {
 	f := newFakeWithWaitingRun(t)
-	f.stubResults(events.VerbWhy, whyPendingApproval("1 release-manager"))
+	f.stubResults(events.VerbWhy, whyPendingApproval())
 	f.stubError(events.VerbDecide, events.CodeDenied, "ana is an author of the change")
 	args := []string{"approve", "k3f9"}
 	checkGolden(t, "approve-denied", args, runCLI(t, args...))
@@ -93,7 +114,7 @@ func TestApprove_NoMatchingApproval(t *testing.T) {
 		code int
 		want string
 	}{
-		{events.WhyView{Run: doneRun("failed")}, nil, exitFailed, "has ended (failed)"},
+		{events.WhyView{Run: doneRun("failed")}, nil, exitFailed, "failed, so it has no open approval"},
 		{running, nil, exitFailed, "is not waiting for approval; it is in state build"},
 		{both, nil, exitUsage, "specify one of: approve, judge"},
 		{both, []string{"nope"}, exitNotFound, `no open approval in state "nope"; open approvals: approve, judge`},
@@ -116,13 +137,13 @@ func TestDecisionCommands_SendExpectedRequest(t *testing.T) {
 		want events.Decide
 		out  string
 	}{
-		{[]string{"approve", "k3f9", "--not-before", "2h", "--yes"}, events.Decide{Decision: events.Defer, NotBefore: now.Add(2 * time.Hour), Content: content}, "approved, effective "},
+		{[]string{"approve", "k3f9", "--not-before", "2h", "--yes"}, events.Decide{Decision: events.Defer, NotBefore: now.Add(2 * time.Hour), Content: content}, "Approved run " + runID + " in state approve, effective 17:00 UTC"},
 		{[]string{"approve", "k3f9", "--not-before", "2026-05-01T10:00:00+02:00", "-y"},
-			events.Decide{Decision: events.Defer, NotBefore: time.Date(2026, 5, 1, 8, 0, 0, 0, time.UTC), Content: content}, "approved, effective 2026-05-01 08:00:00Z: approve"},
-		{[]string{"request-changes", "k3f9", "-m", "not yet", "-y"}, events.Decide{Decision: events.RequestChanges, Comment: "not yet", Content: content}, "requested changes to approve"},
-		{[]string{"withdraw", "k3f9"}, events.Decide{Decision: events.Withdraw}, "withdrawn approve"},
-		{[]string{"delegate", "k3f9", "--to", "li", "-m", "away"}, events.Decide{Decision: events.Delegate, To: "li", Comment: "away"}, "delegated to li: approve"},
-		{[]string{"escalate", "k3f9"}, events.Decide{Decision: events.Escalate}, "escalated approve"},
+			events.Decide{Decision: events.Defer, NotBefore: time.Date(2026, 5, 1, 8, 0, 0, 0, time.UTC), Content: content}, "Approved run " + runID + " in state approve, effective May 1, 2026 08:00 UTC"},
+		{[]string{"request-changes", "k3f9", "-m", "not yet", "-y"}, events.Decide{Decision: events.RequestChanges, Comment: "not yet", Content: content}, "Requested changes to run " + runID + " in state approve"},
+		{[]string{"withdraw", "k3f9"}, events.Decide{Decision: events.Withdraw}, "Withdrew your decision on run " + runID + " in state approve"},
+		{[]string{"delegate", "k3f9", "--to", "li", "-m", "away"}, events.Decide{Decision: events.Delegate, To: "li", Comment: "away"}, "Delegated your decision on run " + runID + " in state approve to li"},
+		{[]string{"escalate", "k3f9"}, events.Decide{Decision: events.Escalate}, "Escalated the approval of run " + runID + " in state approve"},
 	} {
 		f := newFakeEngine(t)
 		f.stubResults(events.VerbWhy, events.WhyView{Run: waitingRun(), Waiting: waitingRun().Waiting})

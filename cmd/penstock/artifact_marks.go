@@ -75,7 +75,7 @@ func (a *app) printMarks(list events.ArtifactMarks) {
 	}
 	t := table{header: []string{"ARTIFACT", "MARKED", "BY", "ENVIRONMENTS", "REASON"}}
 	for _, m := range list.Marks {
-		t.addRow(shortDigest(m.Artifact), formatTime(m.At), m.By, cmp.Or(strings.Join(m.Environments, ","), "(all)"), m.Reason)
+		t.addRow(shortDigest(m.Artifact), a.formatTime(m.At), m.By, cmp.Or(strings.Join(m.Environments, ","), "(all)"), m.Reason)
 	}
 	t.print(a.stdout, "")
 }

@@ -7,9 +7,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
-	"github.com/spf13/cobra"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 func (a *app) auditCommand() *cobra.Command {
@@ -59,13 +61,12 @@ func (a *app) printRecords(list events.Records) error {
 		if err != nil {
 			return fmt.Errorf("record %d: %w", stored.Seq, err)
 		}
-		fmt.Fprintf(a.stdout, "%4d  %s  %s  %s\n", r.V, formatTime(time.UnixMilli(r.T)), shortDigest("sha256:"+stored.Hash), oneLine(describeRecordCause(r)))
+		fmt.Fprintf(a.stdout, "%4d  %s  %s  %s\n", r.V, a.formatTimeColumn(time.UnixMilli(r.T)), shortDigest("sha256:"+stored.Hash), oneLine(describeRecordCause(r)))
 		for _, d := range r.Decisions {
 			fmt.Fprintf(a.stdout, "        rule   %s\n", oneLine(describeRuleEvaluation(d)))
 		}
 		for _, ev := range r.Events {
-			e := events.Event{Type: ev.Type}
-			fmt.Fprintf(a.stdout, "        event  %s\n", oneLine(joinWords(events.ShortType(ev.Type), ev.Data.State, describeEvent(&e, &ev.Data))))
+			fmt.Fprintf(a.stdout, "        event  %s\n", oneLine(events.ShortType(ev.Type)+prefixIfSet(" in ", ev.Data.State)+"  "+describeEvent(ev.Type, &ev.Data, a.clock())))
 		}
 		for _, t := range r.Tasks {
 			fmt.Fprintf(a.stdout, "        task   %s\n", oneLine(joinWords(t.State, t.Kind, "attempt", strconv.Itoa(t.Attempt), t.ID)))
@@ -180,8 +181,8 @@ func (a *app) verifyAll(ctx context.Context) error {
 
 func (a *app) printAuditVerification(r events.AuditReport) error {
 	if err := printResult(a, r, func(events.AuditReport) {
-		a.printVerdict(r.OK, fmt.Sprintf("%s in %s, %s replayed; %s in the audit log", formatCount(r.Records, "record"),
-			formatCount(r.Aggregates, "aggregate"), formatCount(r.Decisions, "rule"), formatCount(r.Messages, "message")), r.OtherCore, r.Problems)
+		a.printVerdict(r.OK, fmt.Sprintf("%s in %s, %s replayed; %s in the audit log", render.Count(r.Records, "record"),
+			render.Count(r.Aggregates, "aggregate"), render.Count(r.Decisions, "rule"), render.Count(r.Messages, "message")), r.OtherCore, r.Problems)
 		for _, k := range r.Known {
 			fmt.Fprintf(a.stdout, "  known: %s\n", oneLine(k))
 		}
@@ -193,8 +194,8 @@ func (a *app) printAuditVerification(r events.AuditReport) error {
 
 func (a *app) printRunVerification(v events.Verification) error {
 	if err := printResult(a, v, func(events.Verification) {
-		a.printVerdict(v.OK, fmt.Sprintf("%s: %s, %s replayed, head %s", v.Run, formatCount(v.Records, "record"),
-			formatCount(v.Decisions, "rule"), shortDigest("sha256:"+v.Head)), v.OtherCore, v.Problems)
+		a.printVerdict(v.OK, fmt.Sprintf("%s: %s, %s replayed, head %s", v.Run, render.Count(v.Records, "record"),
+			render.Count(v.Decisions, "rule"), shortDigest("sha256:"+v.Head)), v.OtherCore, v.Problems)
 	}); err != nil {
 		return err
 	}
@@ -210,7 +211,7 @@ func (a *app) printVerdict(ok bool, summary string, otherCore int, problems []st
 	}
 	fmt.Fprintf(a.stdout, "%s  %s\n", verdict, oneLine(summary))
 	if otherCore > 0 {
-		fmt.Fprintf(a.stdout, "  %s written by another version of Penstock, whose decisions or messages differ from this version's; this is not an error\n", formatCount(otherCore, "record"))
+		fmt.Fprintf(a.stdout, "  %s written by another version of Penstock, whose decisions or messages differ from this version's; this is not an error\n", render.Count(otherCore, "record"))
 	}
 	for _, p := range problems {
 		fmt.Fprintf(a.stdout, "  %s\n", oneLine(p))
@@ -221,5 +222,5 @@ func verificationError(ok bool, what string, problems []string) error {
 	if ok {
 		return nil
 	}
-	return &failure{exitCode: exitFailed, code: "not_verified", message: fmt.Sprintf("%s has %s", what, formatCount(len(problems), "problem"))}
+	return &failure{exitCode: exitFailed, code: "not_verified", message: fmt.Sprintf("%s has %s", what, render.Count(len(problems), "problem"))}
 }

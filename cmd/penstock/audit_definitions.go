@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
-	"github.com/spf13/cobra"
 )
 
 func (a *app) auditDefinitionsCommand() *cobra.Command {
@@ -82,7 +83,7 @@ func (a *app) printDefinitionLog(changes []events.DefinitionChange) {
 		if c.Commit != "" {
 			by = joinWords(by, "at", shortCommit(c.Commit), prefixIfSet("authored by ", c.Author))
 		}
-		fmt.Fprintf(a.stdout, "%s  %s\n", formatTime(c.Time), oneLine(by))
+		fmt.Fprintf(a.stdout, "%s  %s\n", a.formatTime(c.Time), oneLine(by))
 		for _, d := range c.Definitions {
 			fmt.Fprintf(a.stdout, "        %s\n", oneLine(joinWords(d.Change, d.Kind+"/"+d.Name, shortDigest(d.Digest), prefixIfSet("was ", shortDigest(d.Before)))))
 		}

@@ -9,9 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/engine/evidence"
 	"github.com/penstock-cd/penstock/events"
-	"github.com/spf13/cobra"
 )
 
 func (a *app) auditExportCommand() *cobra.Command {
@@ -77,7 +78,7 @@ func (a *app) verifyArchive(path string, keys []string) error {
 }
 
 func (a *app) printEvidence(name string, r *evidence.Report) {
-	a.printVerdict(r.OK, fmt.Sprintf("%s: evidence for run %s, exported %s by %s", name, r.Run, formatTime(r.At), r.By), 0, nil)
+	a.printVerdict(r.OK, fmt.Sprintf("%s: evidence for run %s, exported %s by %s", name, r.Run, a.formatTime(r.At), r.By), 0, nil)
 	list := func(title string, lines []string) {
 		if len(lines) > 0 {
 			fmt.Fprintf(a.stdout, "\n%s\n", title)

@@ -4,9 +4,10 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/penstock-cd/penstock/events"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/penstock-cd/penstock/events"
 )
 
 func (a *app) auditLogCommand() *cobra.Command {
@@ -44,7 +45,7 @@ date.`,
 			}
 			return printResult(a, all, func(events.AuditPage) {
 				for _, e := range all.Entries {
-					fmt.Fprintf(a.stdout, "%s  %s\n", formatTime(e.Time), oneLine(formatAuditEntry(e)))
+					fmt.Fprintf(a.stdout, "%s  %s\n", a.formatTimeColumn(e.Time), oneLine(formatAuditEntry(e)))
 					for _, line := range e.Lost {
 						fmt.Fprintf(a.stdout, "        lost   %s\n", oneLine(line))
 					}

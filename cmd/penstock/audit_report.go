@@ -12,9 +12,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/events/sheet"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
+	"github.com/penstock-cd/penstock/events/sheet"
 )
 
 // reportOptions are the flags of audit report.
@@ -106,7 +108,7 @@ func (a *app) runAuditReport(cmd *cobra.Command, o reportOptions) error {
 		}
 	}
 	if hidden > 0 {
-		a.printNote("%s omitted: you do not have permission to read their runs", formatCount(hidden, "change"))
+		a.printNote("%s omitted: you do not have permission to read their runs", render.Count(hidden, "change"))
 	}
 	return out.flush()
 }
@@ -190,8 +192,8 @@ type tableChangeWriter struct {
 }
 
 func (l *tableChangeWriter) add(c events.Change) error {
-	l.t.addRow(formatTime(c.At), c.Environment, describeChangeKind(c), c.Run, shortCommit(c.Commit), strings.Join(c.Authors, ", "),
-		changeInitiator(c), formatDeciders(c.Approvals), formatTestCounts(c), cmp.Or(c.Result, pendingResult(c)), formatChangeNotes(c))
+	l.t.addRow(l.app.formatTime(c.At), c.Environment, describeChangeKind(c), c.Run, shortCommit(c.Commit), strings.Join(c.Authors, ", "),
+		changeInitiator(c), formatDeciders(c.Approvals), formatTestCounts(c), cmp.Or(c.Result, pendingResult(c)), l.app.formatChangeNotes(c))
 	return nil
 }
 
@@ -262,7 +264,7 @@ func formatTestCounts(c events.Change) string {
 
 // formatChangeNotes returns anything unusual about a change, such as an emergency
 // override, an objection or a failed rule.
-func formatChangeNotes(c events.Change) string {
+func (a *app) formatChangeNotes(c events.Change) string {
 	var notes []string
 	if g := c.Glass; g != nil {
 		review := " (not reviewed yet)"
@@ -285,7 +287,7 @@ func formatChangeNotes(c events.Change) string {
 	if c.Again != nil {
 		notes = append(notes, prefixIfSet("retried: ", c.Again.Reason))
 	}
-	notes = append(notes, c.Reason, formatUntil(c.Until))
+	notes = append(notes, c.Reason, a.formatUntil(c.Until))
 	return strings.Join(slices.DeleteFunc(notes, func(s string) bool { return s == "" }), "; ")
 }
 

@@ -10,10 +10,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
-	"github.com/spf13/cobra"
 )
 
 // principalKinds lists the credential kinds with their help descriptions.
@@ -128,7 +130,7 @@ penstock auth %s revoke NAME --old.`, workflows.Duration(events.SecretOverlap), 
 					return err
 				}
 				if request.SameSecret && out.existing == nil {
-					a.printNote("the credential of %s %s %s", kind, arg[0], describeExpiry(&cred))
+					a.printNote("the credential of %s %s %s", kind, arg[0], a.describeExpiry(&cred))
 					return nil
 				}
 				if err := a.writeCredential(&cred, out); err != nil || request.SameSecret {
@@ -173,11 +175,11 @@ func parseLifetime(s string) (l events.Lifetime, err error) {
 }
 
 // describeExpiry returns a phrase that says when a credential expires.
-func describeExpiry(c *bus.Credential) string {
+func (a *app) describeExpiry(c *bus.Credential) string {
 	if c.Expires.IsZero() {
 		return "does not expire"
 	}
-	return "expires on " + formatTime(c.Expires)
+	return "expires at " + a.formatTime(c.Expires)
 }
 
 // credentialOutput specifies where and how to write a new credential.
@@ -213,7 +215,7 @@ func (a *app) writeCredential(cred *bus.Credential, out credentialOutput) (err e
 		return &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf("created the credential of %s %s but cannot write it: %s", cred.Kind, cred.Name, err),
 			hint: fmt.Sprintf("penstock auth %s renew %s --out FILE", cred.Kind, cred.Name)}
 	}
-	a.printNote("wrote the credential of %s %s to %s; it %s", cred.Kind, cred.Name, out.file, describeExpiry(cred))
+	a.printNote("wrote the credential of %s %s to %s; it %s", cred.Kind, cred.Name, out.file, a.describeExpiry(cred))
 	return nil
 }
 
@@ -261,12 +263,12 @@ func (a *app) printPrincipals(list events.Principals) {
 			ends = a.formatRelativeTime(&p.ExpiresAt, "left")
 		}
 		if !p.LastUsedAt.IsZero() {
-			used = formatDuration(a.now().Sub(p.LastUsedAt)) + " ago"
+			used = render.Duration(a.now().Sub(p.LastUsedAt)) + " ago"
 		}
 		if held := list.Roles[p.Name]; len(held) > 0 && (p.Kind == bus.KindUser || p.Kind == bus.KindAdmin) {
 			roles = strings.Join(held, ",")
 		}
-		t.addRow(p.Kind, p.Name, cmp.Or(p.Pool, "-"), formatDuration(a.now().Sub(p.CreatedAt)), ends, used, roles)
+		t.addRow(p.Kind, p.Name, cmp.Or(p.Pool, "-"), render.Duration(a.now().Sub(p.CreatedAt)), ends, used, roles)
 	}
 	t.print(a.stdout, "")
 }

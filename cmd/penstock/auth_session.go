@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 func (a *app) authSessionCommand() *cobra.Command {
@@ -35,7 +36,7 @@ func (a *app) printSessions(list events.Sessions) {
 	}
 	t := table{header: []string{"SESSION", "NAME", "TYPE", "METHOD", "AGE", "EXPIRES", "LAST USED", "AGENT"}}
 	for _, one := range list.Sessions {
-		t.addRow(one.ID, one.Name, one.For, one.By, formatDuration(a.now().Sub(one.BeganAt)), a.formatRelativeTime(&one.EndsAt, "left"), formatDuration(a.now().Sub(one.LastUsedAt))+" ago", cmp.Or(one.Agent, "-"))
+		t.addRow(one.ID, one.Name, one.For, one.By, render.Duration(a.now().Sub(one.BeganAt)), a.formatRelativeTime(&one.EndsAt, "left"), render.Duration(a.now().Sub(one.LastUsedAt))+" ago", cmp.Or(one.Agent, "-"))
 	}
 	t.print(a.stdout, "")
 }

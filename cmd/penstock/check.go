@@ -9,10 +9,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/parse"
-	"github.com/spf13/cobra"
 )
 
 // checkOutput is the JSON output of penstock check.
@@ -96,9 +98,9 @@ func (a *app) printCheckResult(files []parse.File, set *parse.Set, problems []wo
 	for _, d := range set.Documents {
 		out.Definitions = append(out.Definitions, events.Definition{Kind: d.Kind, Name: d.Name, Digest: d.Digest, File: d.Origin.Pos.File})
 	}
-	summary := fmt.Sprintf("%s, %s", formatCount(len(files), "file"), formatCount(len(set.Documents), "valid definition"))
+	summary := fmt.Sprintf("%s, %s", render.Count(len(files), "file"), render.Count(len(set.Documents), "valid definition"))
 	if warnings := len(problems) - bad; warnings > 0 {
-		summary += ", " + formatCount(warnings, "warning")
+		summary += ", " + render.Count(warnings, "warning")
 	}
 	switch a.output {
 	case "json":
@@ -121,7 +123,7 @@ func (a *app) printCheckResult(files []parse.File, set *parse.Set, problems []wo
 		}
 	}
 	if bad > 0 {
-		return &failure{exitCode: exitUsage, code: "invalid", message: fmt.Sprintf("%s (%s)", formatCount(bad, "problem"), summary)}
+		return &failure{exitCode: exitUsage, code: "invalid", message: fmt.Sprintf("%s (%s)", render.Count(bad, "problem"), summary)}
 	}
 	if a.output == "text" {
 		fmt.Fprintln(a.stdout, colorize(a.stdout, "ok", "ok")+" ("+summary+")")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 const (
@@ -40,15 +41,25 @@ func waitingRun() events.RunView {
 					"scan": map[string]any{"findings": []any{map[string]any{"rule": "CVE-2026-1", "title": "a long story"}}}}},
 			{State: "approve", Visit: 1, EnteredAt: ago(10 * time.Minute)},
 		},
-		Waiting: []events.WaitReason{approvalWaitReason("1 release-manager")}, Doing: events.DoingPeople, You: true,
+		Waiting: []events.WaitReason{approvalWaitReason()}, Doing: events.DoingPeople, You: true,
 	}
 }
 
-func approvalWaitReason(missing ...string) events.WaitReason {
-	return events.WaitReason{State: "approve", What: "approval", Summary: "waits for 1 more approval", Rule: "2 × release-manager, not an author",
-		Missing: missing, Have: []string{"li at 14:55"}, Can: []string{"marta"}, Cannot: []string{"ana: an author of the change"},
+// approvalWaitReason returns an approval that has one of the two approvals that it
+// needs, and also needs alsoMissing.
+func approvalWaitReason(alsoMissing ...string) events.WaitReason {
+	seat := events.SeatView{Role: "release-manager", Count: 2, Taken: 1}
+	return withSummary(events.WaitReason{State: "approve", What: events.WaitApproval, Rule: "quorum 2 × release-manager; excluding authors",
+		Environments: []string{"production"}, Seats: []events.SeatView{seat}, Missing: append([]string{render.MissingApprovals(seat)}, alsoMissing...),
+		Have: []string{"li (release-manager) approved at 14:55 UTC"}, Can: []string{"marta"}, Cannot: []string{"ana is an author of this change"},
 		Since: ptr(ago(10 * time.Minute)), Until: ptr(now.Add(23*time.Hour + 50*time.Minute)), Content: "sha256:" + strings.Repeat("ef", 32),
-		Next: []string{"penstock approve " + runID + " approve"}}
+		Next: []string{"penstock approve " + runID + " approve"}})
+}
+
+// withSummary sets r's summary as the server does.
+func withSummary(r events.WaitReason) events.WaitReason {
+	r.Summary = render.Paragraph(render.Wait(&r, render.Clock{Now: now}))
+	return r
 }
 
 func doneRun(outcome string) events.RunView {
@@ -58,12 +69,13 @@ func doneRun(outcome string) events.RunView {
 	if outcome != events.Succeeded {
 		r.State, r.Message = "stopped", "1.2 was not built"
 	}
+	r.End = &events.EndReason{Cause: events.EndedInState, State: r.State, Message: r.Message}
 	return r
 }
 
 func TestTextOutput_Golden(t *testing.T) {
 	f := newFakeEngine(t)
-	why := events.WhyView{Run: waitingRun(), Short: "waits for 1 more approval by release-manager", Waiting: waitingRun().Waiting}
+	why := events.WhyView{Run: waitingRun(), Short: render.Waiting(waitingRun().Waiting), Waiting: waitingRun().Waiting}
 	f.stubResults(events.VerbGet, waitingRun())
 	f.stubResults(events.VerbWhy, why)
 	f.stubResults(events.VerbList, events.RunList{Runs: []events.RunView{waitingRun(), doneRun("succeeded"), doneRun("failed")}, Next: "c9"})
@@ -82,7 +94,7 @@ func TestTextOutput_Golden(t *testing.T) {
 	f.stubResults(events.VerbVerify, events.Verification{Run: runID, Records: 13, Decisions: 4, Head: strings.Repeat("9a", 32), OK: true})
 	f.stubResults(events.VerbEnvironments, events.Environments{Environments: []events.EnvironmentView{{Name: "production", Holder: runID, Queue: []string{"aaaa", "bbbb"},
 		Artifact: "sha256:" + strings.Repeat("cd", 32), Run: "previous", URL: "http://127.0.0.1:9000", At: ptr(ago(26 * time.Hour)),
-		Commit: strings.Repeat("1f", 20), Instances: 2, Healthy: 1, Restarts: 7}, {Name: "staging", Closed: "frozen: year end", Until: ptr(now.Add(13 * time.Hour)), Drift: "nothing runs"}}})
+		Commit: strings.Repeat("1f", 20), Instances: 2, Healthy: 1, Restarts: 7}, {Name: "staging", Closed: "frozen: year end", Closure: &events.Closure{Kind: events.ClosedByFreeze, Reason: "year end"}, Until: ptr(now.Add(13 * time.Hour)), Drift: "nothing is running"}}})
 	for name, args := range map[string][]string{
 		"environments": {"environments"},
 		"get":          {"get", "k3f9"},
@@ -105,7 +117,7 @@ func TestAuditShow_PrintsRulesAndEvents(t *testing.T) {
 			"in":{"id":"x","kind":"run.decide","by":"ana","decide":{"id":"x","run":"` + runID + `","state":"approve","decision":"approved","comment":"mine"}},
 			"ans":{"status":"refused","code":"denied","reason":"ana is an author of the change"},
 			"dec":[{"rule":"spec.require.four eyes","src":"approvals.exists(a, a.user != run.requestedBy)","of":"Environment/production","in":{"approvals":[]},"value":false}],
-			"ev":[{"type":"dev.penstock.approval.refused.v1","data":{"state":"approve","by":"ana","decision":"approved","reason":"an author of the change"}}],
+			"ev":[{"type":"dev.penstock.approval.refused.v1","data":{"state":"approve","by":"ana","decision":"approved","reason":"ana is an author of the change"}}],
 			"state":{}}`)}}})
 	args := []string{"audit", "show", "k3f9"}
 	checkGolden(t, "records", args, runCLI(t, args...))
@@ -532,7 +544,7 @@ func TestWatch_PrintsErrorOutputOnce(t *testing.T) {
 	}, 20)
 	f.stubRunEndsAfter("failed", 1)
 	got := runCLI(t, "watch", "k3f9")
-	if strings.Count(got.out, "want 3, got 4") != 1 || !strings.Contains(got.out, "command task failed [exit_1] exit code 1\n    | FAIL TestCart\n    | want 3, got 4\n") || strings.Count(got.out, "[exit_1]") != 3 {
+	if strings.Count(got.out, "want 3, got 4") != 1 || !strings.Contains(got.out, "The command task failed: exit code 1 [exit_1]\n    | FAIL TestCart\n    | want 3, got 4\n") || strings.Count(got.out, "[exit_1]") != 3 {
 		t.Errorf("exit %d\n%s", got.code, got.out)
 	}
 }

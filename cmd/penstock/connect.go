@@ -9,8 +9,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/penstock-cd/penstock/events"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // webhookConnectionKinds are the valid KIND arguments of penstock connect.
@@ -212,7 +214,7 @@ func (a *app) printConnections(list events.Connections) {
 		case c.Kind == "cdevents": // outbound only
 			received = "-"
 		case !c.ReceivedAt.IsZero():
-			received = formatDuration(a.now().Sub(c.ReceivedAt)) + " ago"
+			received = render.Duration(a.now().Sub(c.ReceivedAt)) + " ago"
 		}
 		t.addRow(c.Name, c.Kind, received, cmp.Or(strings.Join(c.Repositories, ", "), "-"))
 	}
@@ -221,7 +223,7 @@ func (a *app) printConnections(list events.Connections) {
 		for _, p := range c.Problems {
 			since := ""
 			if !p.Since.IsZero() {
-				since = " (" + formatDuration(a.now().Sub(p.Since)) + " ago)"
+				since = " (" + render.Duration(a.now().Sub(p.Since)) + " ago)"
 			}
 			fmt.Fprintf(a.stdout, "\n%s: %s%s: %s\n", c.Name, connectionProblemLabels[p.What], since, oneLine(p.Reason))
 		}

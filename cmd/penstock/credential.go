@@ -11,9 +11,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
-	"github.com/spf13/cobra"
 )
 
 // adminFile is the name of the administrator's credential file in a server's data
@@ -23,8 +24,11 @@ const adminFile = "admin.json"
 // localDataDir is the data directory to look for in the working directory.
 const localDataDir = ".penstock"
 
-// sourceDataFlag is the source of a credential in the directory given by --data.
-const sourceDataFlag = "--data"
+// Sources of a credential in a data directory that the user specified.
+const (
+	sourceDataFlag = "--data"
+	sourceDataEnv  = "$PENSTOCK_DATA"
+)
 
 // credentialLocation is a path where a credential may be found. If explicit is set,
 // the user specified it, so it must exist and no other location is tried.
@@ -49,7 +53,7 @@ func (a *app) credentialLocations() []credentialLocation {
 	}
 	add(os.Getenv("PENSTOCK_CREDENTIAL"), "$PENSTOCK_CREDENTIAL", true)
 	if dir := os.Getenv("PENSTOCK_DATA"); dir != "" {
-		add(filepath.Join(dir, adminFile), "$PENSTOCK_DATA", true)
+		add(filepath.Join(dir, adminFile), sourceDataEnv, true)
 	}
 	add(filepath.Join(localDataDir, adminFile), "the working directory", false)
 	if file, err := loginFile(); err == nil {
@@ -75,7 +79,7 @@ func (a *app) findCredential() (*bus.Credential, credentialLocation, error) {
 		missing := !fileExists(p.path)
 		if p.explicit || !missing {
 			f := &failure{exitCode: exitDenied, code: "no_credential", message: fmt.Sprintf("%s (from %s)", err, p.source)}
-			if missing && p.source == sourceDataFlag {
+			if missing && (p.source == sourceDataFlag || p.source == sourceDataEnv) {
 				f.hint = "the server creates this file when it starts: penstock server --data " + shellQuote(filepath.Dir(p.path))
 			}
 			return nil, p, f
@@ -195,5 +199,5 @@ func (a *app) warnIfCredentialExpiring() {
 	if writeFileAtomic(name, []byte(today)) != nil { // without the marker file, the warning would repeat every time
 		return
 	}
-	a.printNote("your credential expires on %s; ask an administrator to renew it: penstock auth %s renew %s", formatTime(a.expiringCredential.ExpiresAt), a.expiringCredential.Kind, shellQuote(a.expiringCredential.Name))
+	a.printNote("your credential expires at %s; ask an administrator to renew it: penstock auth %s renew %s", a.formatTime(a.expiringCredential.ExpiresAt), a.expiringCredential.Kind, shellQuote(a.expiringCredential.Name))
 }

@@ -9,10 +9,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/parse"
-	"github.com/spf13/cobra"
 )
 
 func (a *app) definitionsCommand() *cobra.Command {
@@ -101,7 +103,7 @@ func findWorkflow(c *workflows.Catalog, name, where string) (*workflows.Workflow
 	case len(names) == 0:
 		return nil, &failure{exitCode: exitNotFound, code: events.CodeNotFound, message: "no workflow found in " + where}
 	case name == "":
-		return nil, usagef("%s contains %s: %s", where, formatCount(len(names), "workflow"), strings.Join(names, ", ")).withHint("choose one with --name")
+		return nil, usagef("%s contains %s: %s", where, render.Count(len(names), "workflow"), strings.Join(names, ", ")).withHint("choose one with --name")
 	}
 	f := &failure{exitCode: exitNotFound, code: events.CodeNotFound, message: "workflow " + name + " not found in " + where}
 	if near := workflows.Nearest(name, names); near != "" {

@@ -7,11 +7,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/compare"
 	"github.com/penstock-cd/penstock/workflows/parse"
-	"github.com/spf13/cobra"
 )
 
 // diffOutput is the JSON output of penstock diff.
@@ -218,7 +219,9 @@ func (a *app) printEnvironmentDiff(names []string, found []compare.Difference) e
 			d.Values = [2]string{shortDigest(d.Values[0]), shortDigest(d.Values[1])}
 		case "deployed":
 			for i, at := range d.Values {
-				d.Values[i] = strings.Replace(at, "T", " ", 1) // match formatTime
+				if t, err := time.Parse(time.RFC3339, at); err == nil {
+					d.Values[i] = a.formatTime(t)
+				}
 			}
 		case "commit":
 			d.Values = [2]string{shortCommit(d.Values[0]), shortCommit(d.Values[1])}

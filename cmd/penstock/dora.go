@@ -3,13 +3,14 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/events/sheet"
 	"github.com/penstock-cd/penstock/workflows"
-	"github.com/spf13/cobra"
 )
 
 func (a *app) doraCommand() *cobra.Command {
@@ -118,24 +119,11 @@ func formatMedian(s events.Span) string {
 	if s.Of == 0 {
 		return "–"
 	}
-	text := formatRoundedDuration(time.Duration(s.Median) * time.Second)
+	text := render.Duration(time.Duration(s.Median) * time.Second)
 	if s.Few {
 		text += " (small sample)"
 	}
 	return text
-}
-
-// formatRoundedDuration formats d using its two largest units.
-func formatRoundedDuration(d time.Duration) string {
-	day := 24 * time.Hour
-	switch {
-	case d >= 2*day:
-		d = d.Round(time.Hour)
-		return strings.TrimSuffix(fmt.Sprintf("%dd %dh", d/day, d%day/time.Hour), " 0h")
-	case d >= time.Hour:
-		return workflows.ShortDuration(d.Round(time.Minute))
-	}
-	return workflows.ShortDuration(d)
 }
 
 // printTimeSpent prints the time spent in each state, omitting states that took no
@@ -164,9 +152,9 @@ func formatMedianAndP90(s events.Span) string {
 	case s.Slow == 0:
 		return "–"
 	case s.Slow == s.Median:
-		return formatRoundedDuration(time.Duration(s.Median) * time.Second)
+		return render.Duration(time.Duration(s.Median) * time.Second)
 	}
-	return fmt.Sprintf("%s, %s", formatRoundedDuration(time.Duration(s.Median)*time.Second), formatRoundedDuration(time.Duration(s.Slow)*time.Second))
+	return fmt.Sprintf("%s, %s", render.Duration(time.Duration(s.Median)*time.Second), render.Duration(time.Duration(s.Slow)*time.Second))
 }
 
 // printDORACaveats prints notes about data that is estimated or missing from the
@@ -177,18 +165,18 @@ func (a *app) printDORACaveats(m events.Measures) {
 		started, never, untimed = started+e.FromStart, never+e.NeverLive, untimed+e.UntimedCommits
 	}
 	if started > 0 {
-		a.printNote("%s measured from the start of the run, because no build reported a commit time", formatCount(started, "lead time"))
+		a.printNote("%s measured from the start of the run, because no build reported a commit time", render.Count(started, "lead time"))
 	}
 	if untimed > 0 {
-		a.printNote("lead time omits %s with no reported commit time, so the actual value may be longer", formatCount(untimed, "older commit"))
+		a.printNote("lead time omits %s with no reported commit time, so the actual value may be longer", render.Count(untimed, "older commit"))
 	}
 	if never > 0 {
-		a.printNote("%s failed without changing anything and did not count as deployments", formatCount(never, "attempt"))
+		a.printNote("%s failed without changing anything and did not count as deployments", render.Count(never, "attempt"))
 	}
 	if m.Hidden > 0 {
-		a.printNote("%s omitted: you do not have permission to read their runs", formatCount(m.Hidden, "deployment"))
+		a.printNote("%s omitted: you do not have permission to read their runs", render.Count(m.Hidden, "deployment"))
 	}
 	if m.Pending > 0 {
-		a.printNote("%s not counted yet; try again in a moment", formatCount(m.Pending, "run"))
+		a.printNote("%s not counted yet; try again in a moment", render.Count(m.Pending, "run"))
 	}
 }

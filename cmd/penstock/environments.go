@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
-	"github.com/spf13/cobra"
 )
 
 func (a *app) environmentsCommand() *cobra.Command {
@@ -41,14 +42,14 @@ func (a *app) printEnvironments(list events.Environments) {
 	for _, e := range list.Environments {
 		age := ""
 		if e.At != nil {
-			age = formatDuration(a.now().Sub(*e.At))
+			age = render.Duration(a.now().Sub(*e.At))
 		}
 		running := formatInstanceHealth(e)
 		if e.RestartDue {
 			running = joinWords(running, "(restart due)")
 		}
 		t.addRow(e.Name, cmp.Or(render.Digests(e.Live), shortDigest(e.Artifact)), shortCommit(e.Commit), e.Run, age, running, e.URL, e.Holder, strings.Join(e.Queue, ","),
-			formatClosedReason(e), strings.Join(render.Differences(e.Behind), "; "))
+			a.formatClosedReason(e), strings.Join(render.Differences(e.Behind), "; "))
 	}
 	t.print(a.stdout, "")
 }
@@ -69,14 +70,18 @@ func formatInstanceHealth(e events.EnvironmentView) string {
 
 // formatClosedReason returns why an environment is closed to deployments, and until
 // when.
-func formatClosedReason(e events.EnvironmentView) string {
+func (a *app) formatClosedReason(e events.EnvironmentView) string {
 	if e.Undefined {
 		return "definition removed"
 	}
-	if e.Closed == "" || e.Until == nil {
-		return e.Closed
+	reason := e.Closed // older servers do not set Closure
+	if e.Closure != nil {
+		reason = render.Closure(*e.Closure)
 	}
-	return e.Closed + ", until " + formatTime(*e.Until)
+	if reason == "" || e.Until == nil {
+		return reason
+	}
+	return reason + "; opens at " + a.formatTime(*e.Until)
 }
 
 func (a *app) stopCommand() *cobra.Command {

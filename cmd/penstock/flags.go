@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
-	"github.com/spf13/cobra"
 )
 
 func (a *app) flagsCommand() *cobra.Command {
@@ -42,7 +43,7 @@ func (a *app) printFlags(list events.Flags) {
 			if p.Off != nil {
 				share = "off (" + share + ")"
 			}
-			t.addRow(f.Name, p.Environment, share, a.formatRelativeTime(p.Since, "ago"), p.Run, formatFlagNote(f.Name, p))
+			t.addRow(f.Name, p.Environment, share, a.formatRelativeTime(p.Since, "ago"), p.Run, a.formatFlagNote(f.Name, p))
 		}
 	}
 	t.print(a.stdout, "")
@@ -54,14 +55,14 @@ func (a *app) printFlags(list events.Flags) {
 }
 
 // formatFlagNote returns who turned a flag off, or which run is changing it.
-func formatFlagNote(flag string, p events.FlagPlaceView) string {
+func (a *app) formatFlagNote(flag string, p events.FlagPlaceView) string {
 	switch {
 	case p.Unfinished && p.Off == nil:
 		return "run " + p.Holder + " ended during the release; to unlock: penstock environments free " + workflows.FlagPlace(flag, p.Environment)
 	case p.Off != nil && p.Holder != "" && !p.Unfinished:
-		return joinWords("off since", formatTime(p.Off.At), "by", p.Off.By, quoteIfSet(p.Off.Reason)) + "; run " + p.Holder + " is waiting"
+		return joinWords("off since", a.formatTime(p.Off.At), "by", p.Off.By, quoteIfSet(p.Off.Reason)) + "; run " + p.Holder + " is waiting"
 	case p.Off != nil:
-		return joinWords("off since", formatTime(p.Off.At), "by", p.Off.By, quoteIfSet(p.Off.Reason))
+		return joinWords("off since", a.formatTime(p.Off.At), "by", p.Off.By, quoteIfSet(p.Off.Reason))
 	case p.Holder != "":
 		return "run " + p.Holder + " is releasing it"
 	}

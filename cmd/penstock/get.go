@@ -1,13 +1,16 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/penstock-cd/penstock/events"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 func (a *app) getCommand() *cobra.Command {
@@ -39,15 +42,11 @@ func (a *app) printRun(r events.RunView) {
 	w := a.stdout
 	ended := ""
 	if r.EndedAt != nil {
-		ended = formatTime(*r.EndedAt) + ", after " + formatDuration(r.EndedAt.Sub(r.StartedAt))
-	}
-	reason := r.Reason
-	if r.Outcome == events.Superseded {
-		reason = r.Short
+		ended = a.formatTime(*r.EndedAt) + ", after " + render.Duration(r.EndedAt.Sub(r.StartedAt))
 	}
 	printFields(w, "", "Run", r.ID, "Title", r.Title, "Workflow", joinWords(r.Workflow, parenthesizeList("", sliceIfSet(shortDigest(r.Definition)))),
-		"From", formatOrigin(r.Origin), "Status", displayStatus(r), "Reason", reason, "State", r.State, "Parent", r.Parent, "Children", strings.Join(r.Children, ", "), "Requested", r.RequestedBy, "Authors", strings.Join(r.Authors, ", "),
-		"Cause", strings.Trim(formatCause(r.Cause), "()"), "Started", formatTime(r.StartedAt)+" ("+formatDuration(a.now().Sub(r.StartedAt))+" ago)",
+		"From", formatOrigin(r.Origin), "Status", describeStatus(r), "Reason", r.Reason, "State", r.State, "Parent", r.Parent, "Children", strings.Join(r.Children, ", "), "Requested", r.RequestedBy, "Authors", strings.Join(r.Authors, ", "),
+		"Cause", strings.Trim(formatCause(r.Cause), "()"), "Started", a.formatRelativeTime(&r.StartedAt, "ago"),
 		"Ended", ended, "Records", strconv.FormatInt(r.Records, 10))
 	for _, part := range []struct {
 		title  string
@@ -61,7 +60,10 @@ func (a *app) printRun(r events.RunView) {
 	a.printRunPath(r.Path)
 	a.printDecisions(r.Decisions)
 	a.printTasks(r.Tasks)
-	a.printWaitReasons(r.Waiting)
+	for _, reason := range r.Waiting {
+		reason.Rules = nil // penstock why shows them in full
+		a.printWaitReason(reason)
+	}
 	a.printOverrides(r.Glass)
 	a.printUndelivered(r.Untold)
 }
@@ -103,11 +105,11 @@ func (a *app) printRunPath(path []events.Step) {
 			state += " #" + strconv.Itoa(s.Visit)
 		}
 		if s.LeftAt != nil {
-			took = formatDuration(s.LeftAt.Sub(s.EnteredAt))
+			took = render.Duration(s.LeftAt.Sub(s.EnteredAt))
 		} else if outcome == "" {
 			outcome = "…"
 		}
-		t.addRow(state, outcome, formatTime(s.EnteredAt), took, joinWords(formatKeyValues(s.Outputs), formatTaskError(s.Error)))
+		t.addRow(state, outcome, a.formatTime(s.EnteredAt), took, joinWords(formatKeyValues(s.Outputs), formatTaskError(s.Error)))
 	}
 	t.printSection(a.stdout, "Path:")
 }
@@ -120,7 +122,7 @@ func (a *app) printDecisions(list []events.DecisionView) {
 		if d.Stale {
 			word += " (stale: the content has changed)"
 		}
-		t.addRow(d.State, d.By, word, strings.Join(d.Roles, ", "), formatTime(d.At), d.Comment)
+		t.addRow(d.State, d.By, word, strings.Join(d.Roles, ", "), a.formatTime(d.At), d.Comment)
 	}
 	t.printSection(a.stdout, "Decisions:")
 }
@@ -132,25 +134,23 @@ func (a *app) printTasks(tasks []events.TaskView) {
 		if k.Outcome != "" {
 			status = k.Outcome
 		} else if k.StartedAt != nil {
-			running = formatDuration(a.now().Sub(*k.StartedAt))
+			running = render.Duration(a.now().Sub(*k.StartedAt))
 		}
 		t.addRow(k.State, k.Kind, strconv.Itoa(k.Attempt), status, k.Worker, running, joinWords(k.Progress, prefixIfSet("run ", k.Child), formatTaskError(k.Error)))
 	}
 	t.printSection(a.stdout, "Tasks:")
 }
 
-// printWaitReasons prints one block for each thing that a run is waiting for.
-func (a *app) printWaitReasons(waiting []events.WaitReason) {
-	for _, r := range waiting {
-		fmt.Fprintf(a.stdout, "\n%s: %s\n", oneLine(r.State), colorize(a.stdout, "waiting", oneLine(r.Summary)))
-		lines := []string{"rule", r.Rule, "missing", strings.Join(r.Missing, "; "), "received", strings.Join(r.Have, "; "),
-			"eligible", strings.Join(r.Can, ", "), "excluded", strings.Join(r.Cannot, "; "), "since", a.formatRelativeTime(r.Since, "ago"),
-			"deadline", a.formatRelativeTime(r.Until, "left"), "content", r.Content}
-		for _, next := range r.Next {
-			lines = append(lines, "try", next)
-		}
-		printFields(a.stdout, "  ", lines...)
+// describeStatus returns a run's status or, if it has ended, its outcome and the
+// reason.
+func describeStatus(r events.RunView) string {
+	switch {
+	case r.Outcome == "":
+		return render.Capitalize(r.Status)
+	case r.End != nil:
+		return render.End(r.Outcome, *r.End)
 	}
+	return cmp.Or(r.Short, render.OutcomeLabel(r.Outcome)) // older servers do not set End
 }
 
 // formatRelativeTime formats t with its distance from now: "… (3m12s ago)" or "… (2h
@@ -162,7 +162,7 @@ func (a *app) formatRelativeTime(t *time.Time, suffix string) string {
 	if suffix == "left" && t.Before(a.now()) {
 		suffix = "ago"
 	}
-	return formatTime(*t) + " (" + formatDuration(t.Sub(a.now()).Abs()) + " " + suffix + ")"
+	return a.formatTime(*t) + " (" + render.Duration(t.Sub(a.now()).Abs()) + " " + suffix + ")"
 }
 
 // runExitStatus returns the failure, if any, whose exit code reports the run's
@@ -173,10 +173,12 @@ func runExitStatus(r events.RunView, failIfWaiting bool) error {
 	case r.Status == "waiting" && failIfWaiting:
 		return (&failure{exitCode: exitWaiting, code: "waiting", message: "run " + r.ID + " is waiting for user action in state " + r.State}).
 			withHint("penstock why %s", r.ID)
-	case r.Status == "done" && r.Outcome == events.Superseded && r.Short != "":
+	case r.Outcome == events.Superseded && r.End != nil:
+		return &failure{exitCode: exitRunFailed, code: "run_failed", message: "run " + r.ID + " was superseded" + prefixIfSet(": ", oneLine(r.End.Message))}
+	case r.Outcome == events.Superseded && r.Short != "": // older servers do not set End
 		return &failure{exitCode: exitRunFailed, code: "run_failed", message: "run " + r.ID + " ended: " + oneLine(r.Short)}
 	case r.Status == "done" && r.Outcome != events.Succeeded:
-		return (&failure{exitCode: exitRunFailed, code: "run_failed", message: "run " + r.ID + " ended: " + r.Outcome}).
+		return (&failure{exitCode: exitRunFailed, code: "run_failed", message: "run " + r.ID + " " + render.Outcome(r.Outcome)}).
 			withHint("penstock why %s", r.ID)
 	}
 	return nil

@@ -56,7 +56,7 @@ func (a *app) printHistory(h events.History) {
 				marks = append(marks, text)
 			}
 		}
-		t.addRow(formatTime(d.At), shortCommit(d.Commit), cmp.Or(render.Digests(render.ArtifactsOf(&d)), "(stopped)"), d.Run, status, render.Kind(&d),
+		t.addRow(a.formatTime(d.At), shortCommit(d.Commit), cmp.Or(render.Digests(render.ArtifactsOf(&d)), "(stopped)"), d.Run, status, render.Kind(&d),
 			d.Title, d.StartedBy, strings.Join(d.ApprovedBy, ", "))
 	}
 	t.print(a.stdout, "")

@@ -48,7 +48,7 @@ credential, which expires after 12 hours.`,
 			if err := cred.Write(file); err != nil {
 				return err
 			}
-			a.printNote("signed in as %s; the credential %s", cred.Name, describeExpiry(cred))
+			a.printNote("signed in as %s; the credential %s", cred.Name, a.describeExpiry(cred))
 			return nil
 		},
 	}
@@ -150,11 +150,11 @@ func (a *app) logOut(ctx context.Context, cred *bus.Credential) error {
 	r.AddCookie(&http.Cookie{Name: "penstock", Value: cred.Token})
 	resp, err := transport.RoundTrip(r)
 	if err != nil {
-		return fmt.Errorf("cannot sign out, so the credential stays valid until %s: %w", formatTime(cred.Expires), err)
+		return fmt.Errorf("cannot sign out, so the credential stays valid until %s: %w", a.formatTime(cred.Expires), err)
 	}
 	resp.Body.Close()
 	if resp.StatusCode != http.StatusSeeOther {
-		return fmt.Errorf("cannot sign out, so the credential stays valid until %s: %s returned %s", formatTime(cred.Expires), r.URL, resp.Status)
+		return fmt.Errorf("cannot sign out, so the credential stays valid until %s: %s returned %s", a.formatTime(cred.Expires), r.URL, resp.Status)
 	}
 	return nil
 }

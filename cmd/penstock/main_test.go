@@ -55,7 +55,7 @@ func TestScripts(t *testing.T) {
 			home := filepath.Join(env.WorkDir, "home")
 			for name, value := range map[string]string{
 				"HOME": home, "XDG_STATE_HOME": filepath.Join(home, "state"), "XDG_CONFIG_HOME": filepath.Join(home, "config"),
-				"USER": "ana", "GIT_CONFIG_NOSYSTEM": "1", "GITHUB_ACTIONS": "", "NO_COLOR": "", "NATS_URL": "",
+				"USER": "ana", "TZ": "UTC", "GIT_CONFIG_NOSYSTEM": "1", "GITHUB_ACTIONS": "", "NO_COLOR": "", "NATS_URL": "",
 				"PENSTOCK_CREDENTIAL": "", "PENSTOCK_DATA": "", "DOCKER_HOST": "unix://" + filepath.Join(home, "docker.sock"),
 			} {
 				env.Setenv(name, value)

@@ -13,9 +13,11 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/workers/proc"
 	"golang.org/x/term"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
+	"github.com/penstock-cd/penstock/workers/proc"
 )
 
 // isTerminal reports whether w is a terminal.
@@ -202,33 +204,22 @@ func isObject(v any) bool {
 	return ok
 }
 
-// formatTime formats t in UTC, to the second.
-func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05Z") }
-
-// formatDuration formats d with at most two units: "3m12s", "5h2m", "12d".
-func formatDuration(d time.Duration) string {
-	switch d = max(d, 0); {
-	case d < time.Second:
-		return fmt.Sprintf("%dms", d.Milliseconds())
-	case d < 10*time.Second:
-		return strings.TrimSuffix(fmt.Sprintf("%.1f", d.Truncate(100*time.Millisecond).Seconds()), ".0") + "s"
-	case d < time.Minute:
-		return fmt.Sprintf("%ds", int(d.Seconds()))
-	case d < time.Hour:
-		return trimZeroUnit(fmt.Sprintf("%dm%ds", int(d.Minutes()), int(d.Seconds())%60), "0s")
-	case d < 48*time.Hour:
-		return trimZeroUnit(fmt.Sprintf("%dh%dm", int(d.Hours()), int(d.Minutes())%60), "0m")
-	}
-	return fmt.Sprintf("%dd", int(d.Hours())/24)
+// clock formats times in the user's time zone.
+func (a *app) clock() render.Clock {
+	now := a.now()
+	return render.Clock{Now: now, Location: now.Location()}
 }
 
-// trimZeroUnit drops a trailing unit that is exactly zero: "5m0s" becomes "5m".
-func trimZeroUnit(s, zero string) string {
-	head, ok := strings.CutSuffix(s, zero)
-	if ok && head != "" && (head[len(head)-1] < '0' || head[len(head)-1] > '9') {
-		return head
+// formatTime formats t in the user's time zone, without the date if it is today.
+func (a *app) formatTime(t time.Time) string { return a.clock().Time(t) }
+
+// formatTimeColumn is like formatTime, but pads a time that has no seconds, so that
+// the lines of a log are aligned.
+func (a *app) formatTimeColumn(t time.Time) string {
+	if t.Second() == 0 {
+		return a.formatTime(t) + strings.Repeat(" ", len(":00"))
 	}
-	return s
+	return a.formatTime(t)
 }
 
 // shortDigest abbreviates a SHA-256 digest, including one in an image reference.
@@ -246,7 +237,7 @@ func formatCompactValue(v any) string {
 // length.
 func formatValueSummary(v any) string {
 	if items, ok := v.([]any); ok && slices.ContainsFunc(items, isObject) {
-		return "(" + formatCount(len(items), "item") + ")"
+		return "(" + render.Count(len(items), "item") + ")"
 	}
 	return formatFullValue(v)
 }
@@ -276,7 +267,7 @@ func formatKeyValues(m map[string]any) string {
 		if v == "" {
 			continue
 		}
-		parts = append(parts, named[i]+"="+truncate(v, 48))
+		parts = append(parts, named[i]+"="+render.Truncate(v, 48))
 	}
 	return strings.Join(parts, " ")
 }
@@ -294,12 +285,4 @@ func flattenToPairs(prefix string, m map[string]any, format func(any) string) []
 		out = append(out, name, format(v))
 	}
 	return out
-}
-
-// truncate shortens s to at most n characters, ending with an ellipsis.
-func truncate(s string, n int) string {
-	if r := []rune(s); len(r) > n {
-		return string(r[:max(n-1, 0)]) + "…"
-	}
-	return s
 }

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // defaultRequestTimeout is the timeout for one request if --timeout is not set.
@@ -63,7 +65,7 @@ var errRequestTimeout = errors.New("timed out")
 
 // newTimeoutError returns the context cause for a request that exceeded limit.
 func newTimeoutError(limit time.Duration) error {
-	return fmt.Errorf("%w after %s", errRequestTimeout, formatDuration(limit))
+	return fmt.Errorf("%w after %s", errRequestTimeout, render.Duration(limit))
 }
 
 func (a *app) timeoutPerRequest() time.Duration {
@@ -129,5 +131,5 @@ func (a *app) withFollowTimeout(ctx context.Context) (context.Context, context.C
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeoutCause(ctx, a.timeout, &failure{exitCode: exitTimeout, code: "timeout",
-		message: "--timeout " + formatDuration(a.timeout) + " expired"})
+		message: "--timeout " + render.Duration(a.timeout) + " expired"})
 }

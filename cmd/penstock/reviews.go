@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/penstock-cd/penstock/events"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
 )
 
 func (a *app) reviewsCommand() *cobra.Command {
@@ -39,7 +40,7 @@ func (a *app) printReviews(list events.Reviews) {
 	}
 	t := table{header: []string{"RUN", "ENVIRONMENT", "USED BY", "AT", "REVIEW DUE", "REASON", "TITLE"}}
 	for _, r := range list.Reviews {
-		t.addRow(r.Run, r.Environment, r.By, formatTime(r.At), a.formatRelativeTime(r.ReviewBy, "left"), r.Reason, r.Title)
+		t.addRow(r.Run, r.Environment, r.By, a.formatTime(r.At), a.formatRelativeTime(r.ReviewBy, "left"), r.Reason, r.Title)
 	}
 	t.print(a.stdout, "")
 	a.printNote("hint: penstock why RUN, then penstock review RUN --comment TEXT")
@@ -78,7 +79,7 @@ func (a *app) printOverrides(list []events.GlassView) {
 		fmt.Fprintln(a.stdout)
 	}
 	for _, g := range list {
-		fmt.Fprintln(a.stdout, oneLine(fmt.Sprintf("%s used an emergency override for %s at %s: %s", g.By, g.Environment, formatTime(g.At), g.Reason)))
+		fmt.Fprintln(a.stdout, oneLine(fmt.Sprintf("%s used an emergency override for %s at %s: %s", g.By, g.Environment, a.formatTime(g.At), g.Reason)))
 		fmt.Fprintln(a.stdout, "  "+a.formatReviewStatus(g))
 	}
 }
@@ -86,7 +87,7 @@ func (a *app) printOverrides(list []events.GlassView) {
 func (a *app) formatReviewStatus(g events.GlassView) string {
 	switch {
 	case g.ReviewedAt != nil:
-		return colorize(a.stdout, "ok", oneLine(fmt.Sprintf("reviewed by %s at %s: %s", g.ReviewedBy, formatTime(*g.ReviewedAt), g.Comment)))
+		return colorize(a.stdout, "ok", oneLine(fmt.Sprintf("reviewed by %s at %s: %s", g.ReviewedBy, a.formatTime(*g.ReviewedAt), g.Comment)))
 	case g.ReviewBy != nil:
 		return colorize(a.stdout, "waiting", "not reviewed yet; due "+a.formatRelativeTime(g.ReviewBy, "left"))
 	}

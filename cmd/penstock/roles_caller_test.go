@@ -8,12 +8,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // testCaller is a principal that sends requests to an installation with or without
@@ -73,6 +75,14 @@ func (p *testCaller) expandPlaceholders(text string, r apiRequest, about resourc
 	return strings.NewReplacer(words...).Replace(text)
 }
 
+// hasApplyDenial reports whether a response to an apply request has a problem with a
+// definition that the caller may not apply.
+func hasApplyDenial(response []byte) bool {
+	var applied struct{ Problems []workflows.Problem }
+	return json.Unmarshal(response, &applied) == nil &&
+		slices.ContainsFunc(applied.Problems, func(p workflows.Problem) bool { return p.Code == "may-not-bring" })
+}
+
 // allowedOnBus sends a request on the bus and reports whether it was allowed.
 func (p *testCaller) allowedOnBus(verb, ask, shows string) bool {
 	ctx, cancel := context.WithTimeout(p.t.Context(), 30*time.Second)
@@ -84,7 +94,7 @@ func (p *testCaller) allowedOnBus(verb, ask, shows string) bool {
 	if err != nil {
 		p.t.Errorf("%s: %v", ask, err)
 	}
-	return bytes.Contains(a.Result, []byte(shows)) && !bytes.Contains(a.Result, []byte("may not bring"))
+	return bytes.Contains(a.Result, []byte(shows)) && !hasApplyDenial(a.Result)
 }
 
 // allowedOverHTTP sends a request over HTTP and reports whether it was allowed.
@@ -125,5 +135,5 @@ func (p *testCaller) allowedOverHTTP(route, body, shows string) bool {
 	if err != nil {
 		p.t.Error(err)
 	}
-	return bytes.Contains(all, []byte(shows)) && !bytes.Contains(all, []byte("may not bring"))
+	return bytes.Contains(all, []byte(shows)) && !hasApplyDenial(all)
 }

@@ -166,7 +166,7 @@ func printRedeploySummary(w io.Writer, environment string, rows []render.Row) {
 	for _, row := range rows {
 		label := row.Label + ":"
 		for _, line := range row.Lines {
-			text := line.Join(oneLine, oneLine, formatTime)
+			text := line.Join(oneLine, oneLine, a.formatTime)
 			if row.Caution {
 				text = colorize(w, "warning", text)
 			}

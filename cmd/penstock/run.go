@@ -14,10 +14,12 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
-	"github.com/spf13/cobra"
 )
 
 func (a *app) runCommand() *cobra.Command {
@@ -88,10 +90,10 @@ process list.
 
 // warnAboutSecretArgs warns about secret inputs that were passed as command-line
 // arguments.
-func (a *app) warnAboutSecretArgs(pairs []string, run events.RunView) {
+func (a *app) warnAboutSecretArgs(pairs []string, view events.RunView) {
 	for _, pair := range pairs {
 		name, value, _ := strings.Cut(pair, "=")
-		if kept, ok := run.Inputs[name].(string); ok && kept != value && strings.HasPrefix(kept, "(secret ") {
+		if kept, ok := view.Inputs[name].(string); ok && kept != value && run.MaskDigest(kept) != "" {
 			a.printNote("warning: %s is secret, but other users of this host can see program arguments: use --secret %s=FILE, or omit it to be prompted", oneLine(name), oneLine(name))
 		}
 	}

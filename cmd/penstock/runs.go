@@ -6,9 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/workflows"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // runStatusFilters are the valid values of --status: run statuses and outcomes.
@@ -97,7 +99,7 @@ func (a *app) printRuns(list events.RunList) {
 	}
 	t := table{header: []string{"RUN", "WORKFLOW", "STATUS", "STATE", "BY", "AGE", "ACTIVITY", "TITLE"}}
 	for _, r := range list.Runs {
-		t.addRow(r.ID, r.Workflow, displayStatus(r), r.State, r.RequestedBy, formatDuration(a.now().Sub(r.StartedAt)), runActivity(r), r.Title+prefixIfSet(": ", r.Message))
+		t.addRow(r.ID, r.Workflow, displayStatus(r), r.State, r.RequestedBy, render.Duration(a.now().Sub(r.StartedAt)), runActivity(r), r.Title+prefixIfSet(": ", endMessage(r)))
 	}
 	t.print(a.stdout, "")
 	if list.Next != "" {
@@ -110,7 +112,21 @@ func runActivity(r events.RunView) string {
 	if r.You {
 		return "needs you"
 	}
-	return cmp.Or(r.Doing, "-")
+	return cmp.Or(activityLabels[r.Doing], r.Doing, "-")
+}
+
+// activityLabels has the values of RunView.Doing that are not shown as they are.
+var activityLabels = map[string]string{events.DoingPeople: "needs approval", events.DoingWatching: "analyzing", events.DoingWaits: "waiting", events.DoingHeld: "on hold"}
+
+// maxEndMessageLength is the number of characters of a run's end message in a list.
+const maxEndMessageLength = 80
+
+// endMessage returns the reason that a run ended, without its outcome and state.
+func endMessage(r events.RunView) string {
+	if r.End != nil && r.End.Cause != events.EndedInState {
+		return render.Truncate(r.End.Message, maxEndMessageLength)
+	}
+	return r.Message
 }
 
 // displayStatus returns a run's outcome if it has ended, and its status otherwise.

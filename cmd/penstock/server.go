@@ -16,9 +16,10 @@ import (
 	"time"
 
 	"github.com/docker/go-units"
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/engine"
 	"github.com/penstock-cd/penstock/events"
-	"github.com/spf13/cobra"
 )
 
 func (a *app) serverCommand() *cobra.Command {
@@ -243,7 +244,7 @@ func withServerStartHint(err error, dir string) error {
 	}
 	f := &failure{exitCode: exitFailed, code: "failed", message: stripControlChars(err.Error())}
 	switch {
-	case strings.Contains(err.Error(), "in use by another penstock server"):
+	case errors.Is(err, engine.ErrDataDirInUse):
 		return f.withHint("a server is already running: penstock status --data %s", shellQuote(dir))
 	case strings.Contains(err.Error(), syscall.EADDRINUSE.Error()):
 		hint := "to use other addresses: --listen 127.0.0.1:4223 --http 127.0.0.1:8421"

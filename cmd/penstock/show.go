@@ -11,11 +11,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/engine/env"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/parse"
-	"github.com/spf13/cobra"
 )
 
 // showWorkflowOutput is the JSON output of penstock show for a workflow.
@@ -132,9 +133,9 @@ func (a *app) showDefinitionVersion(cmd *cobra.Command, q events.ShowDefinition,
 		a.printOrigin(d.DefinitionText)
 		activePeriod := "active"
 		if d.Since != nil {
-			activePeriod += " since " + formatTime(*d.Since)
+			activePeriod += " since " + a.formatTime(*d.Since)
 		}
-		fmt.Fprintf(a.stdout, "# %s\n", joinWords(activePeriod, formatUntil(d.Until)))
+		fmt.Fprintf(a.stdout, "# %s\n", joinWords(activePeriod, a.formatUntil(d.Until)))
 		a.printUpcomingTimes(d.Next)
 		fmt.Fprint(a.stdout, stripControlChars(d.Text))
 	})

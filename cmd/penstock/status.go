@@ -5,8 +5,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/penstock-cd/penstock/events"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 func (a *app) statusCommand() *cobra.Command {
@@ -33,7 +35,7 @@ func (a *app) printStatus(info events.ServerInfo) {
 		printFields(a.stdout, "", "Stale flags", strings.Join(info.FlagDebts, ", ")+" (same value for all users); see penstock flags")
 	}
 	for _, c := range info.EndingCredentials {
-		printFields(a.stdout, "", "Expires soon", fmt.Sprintf("%s %s, on %s: penstock auth %s renew %s", c.Kind, c.Name, a.formatRelativeTime(&c.ExpiresAt, "left"), c.Kind, shellQuote(c.Name)))
+		printFields(a.stdout, "", "Expires soon", fmt.Sprintf("%s %s, at %s: penstock auth %s renew %s", c.Kind, c.Name, a.formatRelativeTime(&c.ExpiresAt, "left"), c.Kind, shellQuote(c.Name)))
 	}
 	a.printEngines(info.Engines)
 	a.printSources(info.Sources)
@@ -44,7 +46,7 @@ func (a *app) printStatus(info events.ServerInfo) {
 	t := table{header: []string{"WORKER", "POOL", "KINDS", "BUSY", "HOST", "VERSION", "LAST SEEN"}}
 	for _, w := range info.Workers {
 		t.addRow(w.Worker, w.Pool, strings.Join(w.Kinds, ","), strconv.Itoa(w.Busy)+"/"+strconv.Itoa(w.Slots), w.Host, w.Version,
-			formatDuration(a.now().Sub(w.SeenAt))+" ago")
+			render.Duration(a.now().Sub(w.SeenAt))+" ago")
 	}
 	fmt.Fprintln(a.stdout)
 	t.print(a.stdout, "")
@@ -116,7 +118,7 @@ func (a *app) printSources(sources []events.DefinitionSource) {
 		case src.Error != "":
 			state = joinWords("not read since", a.formatRelativeTime(src.Since, "ago")) + ": " + src.Error
 		case src.Problems > 0:
-			state = formatCount(src.Problems, "problem")
+			state = render.Count(src.Problems, "problem")
 		}
 		t.addRow(src.Source, shortCommit(src.Commit), src.Author, a.formatRelativeTime(src.ReadAt, "ago"), state)
 	}

@@ -12,13 +12,14 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/penstock-cd/penstock/engine/scenario"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/parse"
-	"github.com/spf13/cobra"
 )
 
 // testFlags are the flags of penstock test.
@@ -122,7 +123,7 @@ func (a *app) runTests(f testFlags, arg []string) error {
 		return a.generateScenarios(f, t)
 	}
 	if n := len(set.Catalog().Scenarios); len(t.results) == 0 && n > 0 {
-		return usagef("--run %q matches none of the %s in %s", f.run, formatCount(n, "scenario"), strings.Join(arg, ", ")).
+		return usagef("--run %q matches none of the %s in %s", f.run, render.Count(n, "scenario"), strings.Join(arg, ", ")).
 			withHint(`the pattern is matched against "workflow: name"; run penstock test -v to list the scenarios`)
 	}
 	if len(t.results) == 0 {
@@ -206,10 +207,10 @@ func forEachParallel(n int, do func(i int)) {
 // exitError returns the command's failure, or nil if the tests passed.
 func (t *testResults) exitError(f testFlags) error {
 	if t.failed > 0 {
-		return &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf("%d of %s failed", t.failed, formatCount(len(t.results), "scenario"))}
+		return &failure{exitCode: exitFailed, code: "failed", message: fmt.Sprintf("%d of %s failed", t.failed, render.Count(len(t.results), "scenario"))}
 	}
 	if f.strict && len(t.survivors) > 0 {
-		return &failure{exitCode: exitFailed, code: "unnoticed", message: fmt.Sprintf("no scenario detects %s to the rules", formatCount(len(t.survivors), "change"))}
+		return &failure{exitCode: exitFailed, code: "unnoticed", message: fmt.Sprintf("no scenario detects %s to the rules", render.Count(len(t.survivors), "change"))}
 	}
 	var below []string
 	for _, c := range t.coverage {
@@ -307,7 +308,7 @@ func (a *app) generateScenarios(f testFlags, t *testResults) error {
 	if err != nil {
 		return &failure{exitCode: exitFailed, code: "failed", message: err.Error()}
 	}
-	a.printNote("wrote %s to %s", formatCount(n, "scenario"), f.out)
+	a.printNote("wrote %s to %s", render.Count(n, "scenario"), f.out)
 	return nil
 }
 
@@ -319,14 +320,9 @@ func formatScenarioEnd(r *scenario.Result) string {
 	case r.At == "":
 		return "not started"
 	case r.Outcome == "":
-		return "waiting in " + r.At + " after " + formatVirtualTime(r.Took)
+		return "waiting in " + r.At + " after " + workflows.ShortDuration(r.Took)
 	}
-	return r.Outcome + " after " + formatVirtualTime(r.Took)
-}
-
-// formatVirtualTime formats d exactly, without trailing zero units.
-func formatVirtualTime(d time.Duration) string {
-	return trimZeroUnit(trimZeroUnit(d.String(), "0s"), "0m")
+	return render.Outcome(r.Outcome) + " after " + workflows.ShortDuration(r.Took)
 }
 
 func (a *app) printFailedScenario(r *scenario.Result) {
@@ -341,9 +337,9 @@ func (a *app) printFailedScenario(r *scenario.Result) {
 	fmt.Fprintf(a.stdout, "  timeline:\n")
 	a.printTimeline(r, "      ")
 	if len(r.Waiting) > 0 {
-		fmt.Fprintf(a.stdout, "  waiting for:\n")
+		fmt.Fprintf(a.stdout, "  still waiting:\n")
 		for _, reason := range r.Waiting {
-			fmt.Fprintf(a.stdout, "      %s: %s\n", oneLine(reason.State), oneLine(reason.Summary))
+			fmt.Fprintf(a.stdout, "      %s: %s\n", oneLine(reason.State), oneLine(render.Paragraph(render.Wait(&reason, scenarioClock))))
 			for _, line := range formatRuleErrors(reason) {
 				fmt.Fprintf(a.stdout, "        %s\n", colorize(a.stdout, "problem", oneLine(line)))
 			}
@@ -363,6 +359,10 @@ func formatRuleErrors(r events.WaitReason) (lines []string) {
 	return lines
 }
 
+// scenarioClock formats a scenario's virtual times. It uses UTC, so that the output
+// is the same on every machine.
+var scenarioClock render.Clock
+
 // maxTimelineLines is the number of timeline entries printed for a scenario.
 const maxTimelineLines = 200
 
@@ -375,16 +375,12 @@ func (a *app) printTimeline(r *scenario.Result, indent string) {
 		}
 		state, text, w := m.Event.Data.State, m.Text, ""
 		if m.Event.Type != "" {
-			e := &events.Event{Type: m.Event.Type}
-			text, w = describeEvent(e, &m.Event.Data), eventStatus(e, &m.Event.Data)
-			if text == "" {
-				text = events.ShortType(m.Event.Type)
-			}
+			text, w = describeEvent(m.Event.Type, &m.Event.Data, scenarioClock), eventStatus(m.Event.Type, &m.Event.Data)
 		}
 		if m.Run != "" {
 			state = m.Run + "." + state
 		}
-		fmt.Fprintf(a.stdout, "%s+%-10s  %-14s  %s\n", indent, formatVirtualTime(m.At), oneLine(cmp.Or(state, "-")), colorize(a.stdout, w, oneLine(text)))
+		fmt.Fprintf(a.stdout, "%s+%-10s  %-14s  %s\n", indent, workflows.ShortDuration(m.At), oneLine(cmp.Or(state, "-")), colorize(a.stdout, w, oneLine(text)))
 	}
 }
 
@@ -405,7 +401,7 @@ func (t *testResults) runMutationTests() {
 }
 
 func (a *app) printMutants(t *testResults) {
-	fmt.Fprintf(a.stdout, "\n%s to the rules, %d detected\n", formatCount(t.mutants, "change"), t.mutants-len(t.survivors))
+	fmt.Fprintf(a.stdout, "\n%s to the rules, %d detected\n", render.Count(t.mutants, "change"), t.mutants-len(t.survivors))
 	if len(t.survivors) > 0 {
 		fmt.Fprintln(a.stdout, "not detected by any scenario:")
 	}

@@ -5,10 +5,11 @@ import (
 	"encoding/xml"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/penstock-cd/penstock/engine/scenario"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // testReport is the JSON output of penstock test.
@@ -182,7 +183,7 @@ func formatScenarioFailures(r *scenario.Result) string {
 		}
 	}
 	for _, reason := range r.Waiting {
-		fmt.Fprintf(&b, "still waiting after %s: %s %s\n", r.Took.Round(time.Millisecond), reason.State, reason.Summary)
+		fmt.Fprintf(&b, "still in %s after %s: %s\n", reason.State, workflows.ShortDuration(r.Took), render.Paragraph(render.Wait(&reason, scenarioClock)))
 		for _, line := range formatRuleErrors(reason) {
 			fmt.Fprintf(&b, "    %s\n", line)
 		}

@@ -10,9 +10,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/penstock-cd/penstock/events"
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // longPollWait is how long the engine may hold a request while waiting for new data.
@@ -160,7 +162,7 @@ func (p *progressPrinter) update(ctx context.Context, run events.RunView) time.D
 	}
 	p.lastUpdate = a.now()
 	p.readOutput(ctx)
-	text := formatProgressLine(working, cmp.Or(p.lastOutputLine, taskBlockedReason(run)), a.now())
+	text := formatProgressLine(working, cmp.Or(p.lastOutputLine, a.taskBlockedReason(run)), a.now())
 	if !live {
 		a.printNote("%s", text)
 		return longPollWait
@@ -168,7 +170,7 @@ func (p *progressPrinter) update(ctx context.Context, run events.RunView) time.D
 	p.clearLine()
 	if f, ok := a.stderr.(*os.File); ok {
 		if width, _, err := term.GetSize(int(f.Fd())); err == nil && width > 1 {
-			text = truncate(text, width-1)
+			text = render.Truncate(text, width-1)
 		}
 	}
 	fmt.Fprint(a.stderr, text)
@@ -178,10 +180,11 @@ func (p *progressPrinter) update(ctx context.Context, run events.RunView) time.D
 
 // taskBlockedReason returns why a task cannot start, such as a missing worker, or
 // "".
-func taskBlockedReason(run events.RunView) string {
+func (a *app) taskBlockedReason(run events.RunView) string {
 	for _, r := range run.Waiting {
-		if r.What != "approval" && r.What != "task" {
-			return oneLine(r.Summary)
+		if r.What != events.WaitApproval && r.What != events.WaitTask {
+			sentences, _ := a.describeWait(r, a.now())
+			return oneLine(render.Paragraph(sentences))
 		}
 	}
 	return ""
@@ -194,7 +197,7 @@ func formatProgressLine(working []events.TaskView, printed string, now time.Time
 	for _, t := range working {
 		how := t.Status
 		if t.Status == "running" && t.StartedAt != nil && now.Sub(*t.StartedAt) >= time.Second {
-			how = formatDuration(now.Sub(*t.StartedAt).Truncate(time.Second))
+			how = render.Duration(now.Sub(*t.StartedAt).Truncate(time.Second))
 		}
 		parts = append(parts, oneLine(joinWords(t.State, how)))
 	}
@@ -232,7 +235,7 @@ func (p *progressPrinter) printApprovalHints(run events.RunView) {
 		return
 	}
 	for _, r := range run.Waiting {
-		if key := r.State + r.Content; r.What == "approval" && !p.hintedApprovals[key] && p.app.output != "json" {
+		if key := r.State + r.Content; r.What == events.WaitApproval && !p.hintedApprovals[key] && p.app.output != "json" {
 			p.hintedApprovals[key] = true
 			p.clearLine()
 			p.app.printNote("hint: penstock approve %s %s", run.ID, r.State)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // newRunEvent returns the nth event of the test run.
@@ -44,13 +45,14 @@ func sampleRunEvents(t *testing.T, outcome string) []events.Event {
 		newRunEvent(t, 2, events.StateEntered, events.Happening{State: "build", Visit: 1}),
 		newRunEvent(t, 3, events.TaskStarted, events.Happening{State: "build", Kind: "build", Attempt: 1, Worker: "w1"}),
 		newRunEvent(t, 4, events.TaskFinished, events.Happening{State: "build", Kind: "build", Attempt: 1, Outcome: "failed", DurationMs: 8210,
-			Error: &events.TaskError{Code: "clone_failed", Message: "the host did not answer"}}),
+			Error: &events.TaskError{Code: "clone_failed", Message: "the host did not respond"}}),
 		newRunEvent(t, 5, events.TaskRetrying, events.Happening{State: "build", Kind: "build", Attempt: 2}),
 		newRunEvent(t, 6, events.StateLeft, events.Happening{State: "build", Outcome: "succeeded", To: "verify", Outputs: map[string]any{"size": 8123456}}),
 		newRunEvent(t, 7, events.GateEvaluated, events.Happening{State: "verify", Outcome: "succeeded", Warnings: []string{"7 high findings"}}),
-		newRunEvent(t, 8, events.ApprovalRequested, events.Happening{State: "approve", Missing: []string{"2 release-manager"}, Deadline: ptr(now.Add(24 * time.Hour))}),
-		newRunEvent(t, 9, events.ApprovalRefused, events.Happening{State: "approve", By: "ana", Decision: "approved", Reason: "an author of the change"}),
-		newRunEvent(t, 10, events.ApprovalDecided, events.Happening{State: "approve", By: "marta", Decision: "approved", Comment: "ok", Missing: []string{"1 release-manager"}}),
+		newRunEvent(t, 8, events.ApprovalRequested, events.Happening{State: "approve", Missing: []string{"needs 2 approvals from release-manager"}, Deadline: ptr(now.Add(24 * time.Hour))}),
+		newRunEvent(t, 9, events.ApprovalRefused, events.Happening{State: "approve", By: "ana", Decision: "approved", Reason: "ana is an author of the change"}),
+		newRunEvent(t, 10, events.ApprovalDecided, events.Happening{State: "approve", By: "marta", Decision: "approved", Comment: "ok", Missing: []string{"needs 1 more approval from release-manager"},
+			Seats: []events.SeatView{{Role: "release-manager", Count: 2, Taken: 1}}}),
 		newRunEvent(t, 11, events.EnvironmentDeployed, events.Happening{State: "production", Environment: "production", Artifact: "sha256:" + strings.Repeat("cd", 32), URL: "http://127.0.0.1:9000"}),
 		newRunEvent(t, 12, events.RunFinished, events.Happening{State: "released", Outcome: outcome, DurationMs: 660_000}),
 	}
@@ -87,7 +89,7 @@ func TestWatch_RunEndingMidwayLosesNoEvents(t *testing.T) {
 		f.stubRunEndsAfter("failed", after)
 		got := runCLI(t, "watch", "k3f9", "-o", "json")
 		if n := strings.Count(got.out, "\n"); n != 12 || got.code != exitRunFailed {
-			t.Errorf("ended after %d looks: %d events, exit %d\n%s", after, n, got.code, got.stderr)
+			t.Errorf("ended after %d requests: %d events, exit %d\n%s", after, n, got.code, got.stderr)
 		}
 	}
 }
@@ -107,8 +109,8 @@ func TestWatch_ContinuesAfterEmptyPage(t *testing.T) {
 		}
 		return appliedAnswer(t, events.EventPage{Next: q.After})
 	})
-	if got := runCLI(t, "watch", "k3f9"); !strings.Contains(got.out, "run succeeded") {
-		t.Errorf("the end is not told: exit %d\n%s%s", got.code, got.out, got.stderr)
+	if got := runCLI(t, "watch", "k3f9"); !strings.Contains(got.out, "Run succeeded") {
+		t.Errorf("the end of the run is not shown: exit %d\n%s%s", got.code, got.out, got.stderr)
 	}
 }
 
@@ -118,7 +120,7 @@ func TestRunWait_FailureExitsWith7(t *testing.T) {
 	f.stubEventPages(sampleRunEvents(t, "failed"), 20)
 	f.stubRunEndsAfter("failed", 1)
 	got := runCLI(t, "run", "checkout-release", "--wait")
-	if got.code != exitRunFailed || !strings.Contains(got.stderr, "ended: failed") || !strings.Contains(got.stderr, "hint: penstock why") {
+	if got.code != exitRunFailed || !strings.Contains(got.stderr, "run "+runID+" failed") || !strings.Contains(got.stderr, "hint: penstock why") {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
@@ -129,7 +131,7 @@ func TestExitStatus_WaitingRunExitsWith6(t *testing.T) {
 	f.stubResults(events.VerbGet, waitingRun())
 	f.stubEventPages(sampleRunEvents(t, "")[:8], 20)
 	got := runCLI(t, "run", "checkout-release", "--exit-status")
-	if got.code != exitWaiting || !strings.Contains(got.out, "waits for approval: 2 release-manager") {
+	if got.code != exitWaiting || !strings.Contains(got.out, "needs 2 approvals from release-manager") {
 		t.Errorf("run: exit %d\n%s%s", got.code, got.out, got.stderr)
 	}
 	if got := runCLI(t, "get", "k3f9", "--exit-status"); got.code != exitWaiting {
@@ -233,7 +235,7 @@ func TestEventsFollow_AllPrintsStoredEvents(t *testing.T) {
 	pr := &lineWatcher{want: 3, reached: func() { cancel(signalError{interrupt}) }}
 	var stderr strings.Builder
 	code := newApp(strings.NewReader(""), pr, &stderr).execute(ctx, []string{"events", "follow", "--all"})
-	if code != exitInterrupt || !strings.Contains(pr.String(), "started by event:git") {
+	if code != exitInterrupt || !strings.Contains(pr.String(), "Run started by event dev.cdevents.change.merged.0.2.0 (ID 42 from git)") {
 		t.Errorf("exit %d\n%s%s", code, pr.String(), stderr.String())
 	}
 }
@@ -259,9 +261,8 @@ func TestDescribeEvent_CoversEveryType(t *testing.T) {
 		Channel: "releases", Text: "text", Runs: []string{runID}, Definitions: []string{"Workflow/release sha256:" + strings.Repeat("ab", 32)},
 		Error: &events.TaskError{Code: "code", Message: "message"}, Artifact: "sha256:" + strings.Repeat("cd", 32)}
 	for _, typ := range events.Types() {
-		e := events.Event{Source: "/penstock", Subject: "fallback", Type: typ}
-		text := describeEvent(&e, &h)
-		if text == "" || strings.Contains(text, "fallback") || strings.Contains(text, "  ") || strings.Contains(text, strings.Repeat("ab", 20)) {
+		text := describeEvent(typ, &h, render.Clock{})
+		if text == "" || strings.HasPrefix(text, events.ShortType(typ)) || strings.Contains(text, "  ") || strings.Contains(text, strings.Repeat("ab", 20)) {
 			t.Errorf("%s: %q", typ, text)
 		}
 	}

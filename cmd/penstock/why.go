@@ -1,11 +1,16 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/penstock-cd/penstock/events"
-	"github.com/spf13/cobra"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 func (a *app) whyCommand() *cobra.Command {
@@ -38,7 +43,7 @@ func (a *app) printWhy(why events.WhyView) {
 		a.printRecordExplanation(why)
 		return
 	}
-	fmt.Fprintf(a.stdout, "%s %s: %s\n", oneLine(why.Run.ID), oneLine(why.Run.Title), colorize(a.stdout, displayStatus(why.Run), oneLine(why.Short)))
+	fmt.Fprintf(a.stdout, "%s %s: %s\n", oneLine(why.Run.ID), oneLine(why.Run.Title), colorize(a.stdout, displayStatus(why.Run), oneLine(whyHeadline(why))))
 	if from := formatOrigin(why.Run.Origin); from != "" {
 		fmt.Fprintf(a.stdout, "  defined in %s\n", oneLine(from))
 	}
@@ -46,13 +51,30 @@ func (a *app) printWhy(why events.WhyView) {
 		fmt.Fprintf(a.stdout, "  %s\n", oneLine(line))
 	}
 	for _, r := range why.Waiting {
-		a.printWaitReasonDetails(r)
+		a.printWaitReason(r)
 	}
 	a.printOverrides(why.Run.Glass)
 	a.printUndelivered(why.Run.Untold)
 	if len(why.Ended) > 0 {
 		a.printNote("to explain a record: penstock why %s --at NUMBER (the last is %d)", why.Run.ID, why.Run.Records)
 	}
+}
+
+// whyHeadline returns a run's status without the details that the lines below it
+// give.
+func whyHeadline(why events.WhyView) string {
+	run := why.Run
+	switch {
+	case len(why.Waiting) > 0:
+		return describeStatus(run)
+	case run.End == nil:
+		return cmp.Or(why.Short, describeStatus(run))
+	case len(why.Ended) > 0 && run.End.Cause == events.EndedByState:
+		return render.OutcomeLabel(run.Outcome) + " in " + run.End.State
+	case len(why.Ended) > 0 && run.End.Cause == events.EndedByCancel:
+		return render.OutcomeLabel(run.Outcome)
+	}
+	return describeStatus(run)
 }
 
 // printUndelivered prints the notifications that were not delivered.
@@ -65,11 +87,33 @@ func (a *app) printUndelivered(lines []string) {
 	}
 }
 
-// printWaitReasonDetails prints one thing that a run is waiting for, with its rules
-// in full.
-func (a *app) printWaitReasonDetails(r events.WaitReason) {
-	fmt.Fprintf(a.stdout, "\n%s: %s\n", oneLine(r.State), colorize(a.stdout, "waiting", oneLine(r.Summary)))
+// describeWait returns the sentences that describe a wait reason as of a time, with
+// local times. If the typed fields do not reproduce the server's summary, the server
+// is of another version, and the result is the summary, with typed set to false.
+func (a *app) describeWait(r events.WaitReason, asOf time.Time) (sentences []string, typed bool) {
+	if r.Summary != render.Paragraph(render.Wait(&r, render.Clock{Now: asOf})) {
+		return []string{r.Summary}, false
+	}
+	return render.Wait(&r, a.clock()), true
+}
+
+// printWaitReason prints one thing that a run is waiting for, followed by the details
+// that its description does not include.
+func (a *app) printWaitReason(r events.WaitReason) {
+	sentences, typed := a.describeWait(r, a.now())
+	fmt.Fprintf(a.stdout, "\n%s: %s\n", oneLine(r.State), colorize(a.stdout, "waiting", oneLine(sentences[0])))
+	for _, sentence := range sentences[1:] {
+		fmt.Fprintf(a.stdout, "  %s\n", oneLine(sentence))
+	}
+	shown := strings.Join(sentences, "\n")
+	if typed && r.What == events.WaitApproval && r.Code != events.WaitCodeBlocked {
+		shown += "\n" + strings.Join(r.Missing, "; ") // the headline may state them as a count
+	}
+	isShown := func(detail string) bool { return strings.Contains(shown, detail) }
 	for _, rule := range r.Rules {
+		if isShown(rule.Missing) {
+			rule.Missing = ""
+		}
 		a.printRule(rule)
 	}
 	list := func(name string, lines []string) {
@@ -80,15 +124,20 @@ func (a *app) printWaitReasonDetails(r events.WaitReason) {
 			fmt.Fprintf(a.stdout, "  %-10s%s\n", name, oneLine(line))
 		}
 	}
+	listTime := func(name string, t *time.Time, suffix string) {
+		if t != nil && !isShown(a.formatTime(*t)) {
+			list(name, []string{a.formatRelativeTime(t, suffix)})
+		}
+	}
 	if len(r.Rules) == 0 {
-		list("rule:", sliceIfSet(r.Rule))
-		list("missing:", r.Missing)
+		list("rule:", slices.DeleteFunc([]string{r.Rule}, isShown))
+		list("missing:", slices.DeleteFunc(slices.Clone(r.Missing), isShown))
 	}
 	list("received:", r.Have)
 	list("eligible:", sliceIfSet(strings.Join(r.Can, ", ")))
 	list("excluded:", r.Cannot)
-	list("since:", sliceIfSet(a.formatRelativeTime(r.Since, "ago")))
-	list("deadline:", sliceIfSet(a.formatRelativeTime(r.Until, "left")))
+	listTime("since:", r.Since, "ago")
+	listTime("deadline:", r.Until, "left")
 	list("content:", sliceIfSet(r.Content))
 	list("try:", r.Next)
 }
@@ -170,7 +219,7 @@ func (a *app) printRuleParts(parts []events.EvaluationPart) {
 // printRecordExplanation prints the cause, decisions and effects of one record.
 func (a *app) printRecordExplanation(why events.WhyView) {
 	at := why.At
-	fmt.Fprintf(a.stdout, "%s %s, record %d at %s\n", oneLine(why.Run.ID), oneLine(why.Run.Title), at.Record, formatTime(at.Time))
+	fmt.Fprintf(a.stdout, "%s %s, record %d at %s\n", oneLine(why.Run.ID), oneLine(why.Run.Title), at.Record, a.formatTime(at.Time))
 	fmt.Fprintf(a.stdout, "  %s\n", oneLine(at.Cause))
 	if at.Answer != "" {
 		fmt.Fprintf(a.stdout, "  %s\n", colorize(a.stdout, "refused", oneLine(at.Answer)))
@@ -188,8 +237,9 @@ func (a *app) printRecordExplanation(why events.WhyView) {
 	for _, line := range at.Happened {
 		fmt.Fprintf(a.stdout, "  %s\n", oneLine(line))
 	}
-	section("Then waiting for:", len(why.Waiting) > 0)
+	section("Status after this record:", len(why.Waiting) > 0)
 	for _, r := range why.Waiting {
-		fmt.Fprintf(a.stdout, "  %s: %s\n", oneLine(r.State), oneLine(r.Summary))
+		sentences, _ := a.describeWait(r, at.Time)
+		fmt.Fprintf(a.stdout, "  %s: %s\n", oneLine(r.State), oneLine(render.Paragraph(sentences)))
 	}
 }

@@ -12,6 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// ErrDataDirInUse means that another server holds the lock on the data directory.
+var ErrDataDirInUse = errors.New("in use by another penstock server")
+
 // lockDir locks the data directory for this process. The kernel releases the lock when
 // the process exits for any reason.
 func lockDir(dir string) (*os.File, error) {
@@ -25,7 +28,7 @@ func lockDir(dir string) (*os.File, error) {
 		if !errors.Is(err, unix.EWOULDBLOCK) {
 			return nil, fmt.Errorf("cannot lock data directory %s (is it on a network file system?): %w", dir, err)
 		}
-		return nil, fmt.Errorf("data directory %s is in use by another penstock server (process %s); stop that server or use a different directory", dir, strings.TrimSpace(string(holder)))
+		return nil, fmt.Errorf("data directory %s is %w (process %s); stop that server or use a different directory", dir, ErrDataDirInUse, strings.TrimSpace(string(holder)))
 	}
 	if err := f.Truncate(0); err == nil {
 		_, err = f.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)

@@ -112,16 +112,22 @@ func (s *walkthrough) tryAuthorApproval(ctx context.Context, run string) {
 	if !ok || refused.Code != events.CodeDenied {
 		abortOnError(fmt.Errorf("the engine did not deny ana's approval: %v", err))
 	}
-	s.verifyClaim(strings.Contains(refused.Reason, "wrote this change"), "the engine denies her approval: %s", refused.Reason)
 	s.feed.await(ctx, "the record of ana's attempt", matchRunEvent(run, "", events.ApprovalRefused))
+	s.verifyClaim(isExcludedAsAuthor(s.fetchOpenApproval(ctx, "marta", run), "ana"), "an author cannot approve their own change")
 }
 
 // showWhy prints and checks the output of penstock why.
 func (s *walkthrough) showWhy(ctx context.Context, run string) {
 	s.narrator.printStep("what is missing?", "penstock why "+run)
-	text := s.procs.runCLI(ctx, "why", run, "--credential", s.credentialFile("marta"))
-	s.narrator.printBlock(text)
-	s.verifyClaim(strings.Contains(text, "fails:") && strings.Contains(text, "ana wrote this change"), "penstock why shows what is missing and who cannot approve")
+	s.narrator.printBlock(s.procs.runCLI(ctx, "why", run, "--credential", s.credentialFile("marta")))
+	open := s.fetchOpenApproval(ctx, "marta", run)
+	s.verifyClaim(len(open.Missing) > 0 && isExcludedAsAuthor(open, "ana"), "penstock why shows what is missing and who cannot approve")
+}
+
+// isExcludedAsAuthor reports whether the named user cannot approve because they are an
+// author of the change.
+func isExcludedAsAuthor(approval events.WaitReason, name string) bool {
+	return slices.ContainsFunc(approval.People, func(p events.PersonView) bool { return p.User == name && !p.Can && p.Code == events.CannotAuthor })
 }
 
 // deploySecondVersion deploys the second commit to production alongside the first.

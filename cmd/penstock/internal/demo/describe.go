@@ -6,61 +6,59 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // describeEvent returns the narration for an event and a command that shows more
 // detail. ok is false if the event is not narrated.
 func describeEvent(h decodedEvent) (what, command string, ok bool) {
-	label := h.State
+	label, result := h.State, ""
 	switch h.event.Type {
 	case events.EventMatched:
-		return fmt.Sprintf("event       %s from %s starts run %s", h.Cause.Type, h.Cause.Source, strings.Join(h.Runs, ", ")), "penstock watch " + strings.Join(h.Runs, " "), true
+		label, command = "event", "penstock watch "+strings.Join(h.Runs, " ")
 	case events.TaskFinished:
-		what, command = describeFinishedTask(h)
-	case events.GateEvaluated:
-		what, command = "the gate passed", "penstock audit show "+h.Run
-		if h.Outcome != events.Succeeded {
-			what = "the gate failed: " + strings.Join(h.Reasons, "; ")
+		result, command = describeTaskResult(h), "penstock logs "+h.Run+" "+h.State
+		if h.Outcome == events.Superseded {
+			command = "penstock why " + h.Run
 		}
-	case events.ApprovalRequested:
-		what, command = "waiting for approval: "+strings.Join(h.Missing, "; "), "penstock why "+h.Run
-	case events.ApprovalDecided:
-		what, command = h.By+" decided: "+h.Decision, "penstock audit show "+h.Run
-		if len(h.Missing) > 0 {
-			what += "; missing: " + strings.Join(h.Missing, "; ")
+		if h.Kind == "notify" && h.Error == nil {
+			return "", "", false
 		}
-	case events.ApprovalRefused:
-		what, command = h.By+" cannot decide: "+h.Reason, "penstock why "+h.Run
+	case events.GateEvaluated, events.ApprovalDecided:
+		command = "penstock audit show " + h.Run
+	case events.ApprovalRequested, events.ApprovalRefused:
+		command = "penstock why " + h.Run
 	case events.RunFinished:
-		label, what, command = "run", fmt.Sprintf("%s in %s after %s", h.Outcome, h.State, formatSeconds(h.DurationMs)), "penstock get "+h.Run
+		command = "penstock get " + h.Run
+	default:
+		return "", "", false
 	}
-	return fmt.Sprintf("%-11s %s", label, what), command, what != ""
+	text := firstLine(render.Event(h.event.Type, &h.Happening, render.Clock{Now: time.Now(), Location: time.Local}))
+	if result != "" {
+		text += ": " + result
+	}
+	return fmt.Sprintf("%-11s %s", label, text), command, true
 }
 
-func describeFinishedTask(h decodedEvent) (what, command string) {
-	command = "penstock logs " + h.Run + " " + h.State
-	if h.Error != nil && h.Outcome == events.Superseded {
-		return "skipped: " + firstLine(h.Error.Message), "penstock why " + h.Run
-	}
+// describeTaskResult summarizes the outputs of a task that finished without an error.
+func describeTaskResult(h decodedEvent) string {
 	if h.Error != nil {
-		return fmt.Sprintf("%s %s after %s: %s", h.Kind, h.Outcome, formatSeconds(h.DurationMs), firstLine(h.Error.Message)), command
+		return ""
 	}
 	out := h.Outputs
 	switch h.Kind {
 	case "build":
-		what = fmt.Sprintf("go build from a fresh clone: %.1f MB, %s", asFloat(out["size"])/1e6, shortDigest(out["digest"]))
+		return fmt.Sprintf("%s, %.1f MB, from a fresh clone", shortDigest(out["digest"]), asFloat(out["size"])/1e6)
 	case "test":
-		what = fmt.Sprintf("go test: %v passed, %v failed", out["passed"], out["failed"])
+		return fmt.Sprintf("%v passed, %v failed", out["passed"], out["failed"])
 	case "scan":
-		what = fmt.Sprintf("scan: %v critical, %v high", out["critical"], out["high"])
+		return fmt.Sprintf("%v critical, %v high", out["critical"], out["high"])
 	case "deploy":
-		what, command = fmt.Sprintf("%s is running at %v, healthy", shortDigest(out["artifact"]), out["url"]), "penstock logs "+h.Run+" "+h.State
+		return fmt.Sprintf("%s is healthy at %v", shortDigest(out["artifact"]), out["url"])
 	case "sample":
-		what = fmt.Sprintf("p95 response time is %.3fs", asFloat(out["value"]))
-	case "notify":
-		return "", ""
+		return fmt.Sprintf("p95 response time is %.3fs", asFloat(out["value"]))
 	}
-	return what + ", in " + formatSeconds(h.DurationMs), command
+	return ""
 }
 
 func asFloat(v any) float64 {
@@ -71,11 +69,7 @@ func asFloat(v any) float64 {
 // shortDigest abbreviates a SHA-256 digest to 12 hex digits.
 func shortDigest(v any) string {
 	s, _ := v.(string)
-	return s[:min(len(s), len("sha256:")+12)]
-}
-
-func formatSeconds(ms int64) string {
-	return fmt.Sprintf("%.1fs", (time.Duration(ms) * time.Millisecond).Seconds())
+	return events.ShortArtifact(s)
 }
 
 func firstLine(s string) string {

@@ -47,7 +47,7 @@ func (s *walkthrough) showAuditTrail(ctx context.Context) {
 	var b strings.Builder
 	for _, st := range stored {
 		r := must(record.Decode(st.Record))
-		fmt.Fprintf(&b, "%3d  %s  %.12s  %s\n", r.V, time.UnixMilli(r.T).UTC().Format(time.TimeOnly), st.Hash, describeRecordCause(r))
+		fmt.Fprintf(&b, "%3d  %s  %.12s  %s\n", r.V, time.UnixMilli(r.T).Format(time.TimeOnly), st.Hash, describeRecordCause(r))
 		for _, d := range r.Decisions {
 			if strings.Contains(d.Rule, "gate") {
 				fmt.Fprintf(&b, "%33s%s: %s returned %v\n", "", d.Rule, d.Source, d.Value)
@@ -83,7 +83,7 @@ func (s *walkthrough) showNotifications(ctx context.Context) {
 	ids := map[string]bool{}
 	for _, h := range received {
 		ids[h.event.ID] = true
-		s.narrator.printBlock(h.event.Time.UTC().Format(time.TimeOnly) + "  " + h.Text)
+		s.narrator.printBlock(h.event.Time.Local().Format(time.TimeOnly) + "  " + h.Text)
 	}
 	s.verifyClaim(len(ids) == len(received), "%d notifications, none twice", len(received))
 }

@@ -245,17 +245,24 @@ func (s *walkthrough) awaitFinalState(ctx context.Context, run, state string) ev
 	return s.fetchRun(ctx, run)
 }
 
+// fetchOpenApproval returns the run's open approval as the named user sees it. It
+// aborts the demo if there is none.
+func (s *walkthrough) fetchOpenApproval(ctx context.Context, name, run string) events.WaitReason {
+	why := mustRequest[events.WhyView](ctx, s.userConns[name], events.VerbWhy, events.GetRun{Run: run})
+	i := slices.IndexFunc(why.Waiting, func(w events.WaitReason) bool { return w.What == events.WaitApproval })
+	if i < 0 {
+		abortOnError(fmt.Errorf("run %s is not waiting for approval: %s", run, why.Short))
+	}
+	return why.Waiting[i]
+}
+
 // submitDecision submits the named user's decision on the run's open approval, bound
 // to its current content.
 func (s *walkthrough) submitDecision(ctx context.Context, name, run, decision, comment string) error {
-	why := mustRequest[events.WhyView](ctx, s.userConns[name], events.VerbWhy, events.GetRun{Run: run})
-	i := slices.IndexFunc(why.Waiting, func(w events.WaitReason) bool { return w.What == "approval" })
-	if i < 0 {
-		return fmt.Errorf("run %s is not waiting for approval: %s", run, why.Short)
-	}
 	return catchFailure(func() {
-		mustRequest[any](ctx, s.userConns[name], events.VerbDecide, events.Decide{ID: uuid.NewString(), Run: run, State: why.Waiting[i].State, Decision: decision,
-			Comment: comment, Content: why.Waiting[i].Content, NotAfter: time.Now().Add(5 * time.Minute).UTC(), Via: "demo"})
+		open := s.fetchOpenApproval(ctx, name, run)
+		mustRequest[any](ctx, s.userConns[name], events.VerbDecide, events.Decide{ID: uuid.NewString(), Run: run, State: open.State, Decision: decision,
+			Comment: comment, Content: open.Content, NotAfter: time.Now().Add(5 * time.Minute).UTC(), Via: "demo"})
 	})
 }
 
