@@ -76,7 +76,7 @@ func TestSlack_RollbackIsStartedAndApproved(t *testing.T) {
 			all := s.Messages("C1")
 			return len(all) == n && all[n-1].Has("approve") && strings.Contains(all[n-1].Shown(), shows)
 		})
-		click("ULI", s.Messages("C1")[n-1], "approve", "You have approved")
+		click("ULI", s.Messages("C1")[n-1], "approve", "You approved")
 		var run events.RunView
 		eventually(t, "the deploy task is queued", func() bool {
 			var list events.Environments
@@ -106,7 +106,7 @@ func TestSlack_RollbackIsStartedAndApproved(t *testing.T) {
 	}
 
 	summary := s.Command("UANA", "rollback production")
-	for _, want := range []string{"*Current version:* v2", "*Roll back to:* v1", "1 more lead", "li can approve"} {
+	for _, want := range []string{"*Current version:* v2", "*Roll back to:* v1", "needs 1 approval from lead", "li can approve"} {
 		if !strings.Contains(summary.Shown(), want) {
 			t.Errorf("the summary lacks %q:\n%s", want, summary.Shown())
 		}

@@ -78,8 +78,8 @@ func TestSlack_ApprovesRun(t *testing.T) {
 			return len(all) == 1 && strings.Contains(shown.Shown(), text)
 		})
 	}
-	shows("2 more lead")
-	for _, text := range []string{"inputs.version: v1", "Can decide: li, marta", "requested by ana"} {
+	shows("needs 2 approvals from lead")
+	for _, text := range []string{"inputs.version: v1", "Approvers: li and marta", "requested by ana"} {
 		if !strings.Contains(shown.Shown(), text) {
 			t.Errorf("%q is not shown in\n%s", text, shown.Shown())
 		}
@@ -94,8 +94,8 @@ func TestSlack_ApprovesRun(t *testing.T) {
 	}
 	told("UANA", "its starter may not approve it")
 	told("UKIM", "kim")
-	told("ULI", "You have approved")
-	shows("1 more lead")
+	told("ULI", "You approved")
+	shows("needs 1 more approval from lead")
 	told("ULI", "a person counts once")
 	if _, err := m.broker.AddPrincipal(bus.KindUser, "marta", ""); err != nil {
 		t.Fatal(err)
@@ -107,8 +107,8 @@ func TestSlack_ApprovesRun(t *testing.T) {
 	if _, err := m.broker.AddPrincipal(bus.KindUser, "marta", ""); err != nil {
 		t.Fatal(err)
 	}
-	told("UMARTA", "You have approved")
-	shows("succeeded")
+	told("UMARTA", "You approved")
+	shows("Succeeded")
 
 	m.mustRequest(t, events.VerbChannelTest, events.TestChannel{ID: "t", Channel: "releases"}, nil)
 	s.Until("a message about no run", func() bool {
@@ -132,7 +132,7 @@ func TestSlack_ApprovesRun(t *testing.T) {
 		}
 		return http.StatusOK
 	}
-	if a := s.Command("ULI", "runs"); !strings.Contains(a.Shown(), "succeeded") {
+	if a := s.Command("ULI", "runs"); !strings.Contains(a.Shown(), "Succeeded") {
 		t.Errorf("the runs are %s", a.Shown())
 	}
 	if a := s.Command("UKIM", "runs"); strings.Contains(a.Shown(), "release") {

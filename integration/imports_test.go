@@ -36,7 +36,7 @@ var importRules = []importRule{
 	{"events/bus", []string{"events", "events/bus/funnel", "events/wire"}},
 	{"events/sheet", []string{"events"}},
 	{"events/cdevents", []string{"events"}},
-	{"events/forgeapi", nil},
+	{"events/forgeapi", []string{"events/render"}},
 	{"events/targets", nil},
 	{"events/render", []string{"events"}},
 	{"workflows/internal/...", nil}, // these must not depend on definition types

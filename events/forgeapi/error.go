@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Busy means that the service is not accepting any requests right now: it is
@@ -186,8 +188,5 @@ func (e *Error) addFieldErrors(fields map[string]any) {
 // Line collapses s to one line of at most n characters.
 func Line(s string, n int) string {
 	s = strings.Join(strings.FieldsFunc(s, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }), " ")
-	if r := []rune(s); len(r) > n {
-		return string(r[:n-1]) + "…"
-	}
-	return s
+	return render.Truncate(s, n)
 }

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"time"
+
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // formatVersion is the Member format that this code writes. Fields may be added but
@@ -58,9 +60,7 @@ func (h Health) bounded() Health {
 func truncateStopped(list []Stopped) []Stopped {
 	list = list[:min(len(list), maxStopped)]
 	for i, s := range list {
-		if len(s.Reason) > maxReason {
-			list[i].Reason = s.Reason[:maxReason]
-		}
+		list[i].Reason = render.TruncateBytes(s.Reason, maxReason)
 	}
 	return list
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // clock provides logical time in milliseconds for all partitions of an owner. It
@@ -170,9 +171,9 @@ func (c *clock) hold(mono, drift time.Duration) {
 // describeSkew formats the offset between two clocks.
 func describeSkew(d time.Duration) string {
 	if d < 0 {
-		return fmt.Sprintf("%v behind", (-d).Round(time.Second))
+		return render.Duration((-d).Round(time.Second)) + " behind"
 	}
-	return fmt.Sprintf("%v ahead of", d.Round(time.Second))
+	return render.Duration(d.Round(time.Second)) + " ahead of"
 }
 
 // reason returns why timers are held, or "" if they are not.

@@ -138,7 +138,7 @@ func (m *Mirror) dueNotifications(cat *workflows.Catalog, st *run.State, news []
 			}
 			tell := record.Tell{Urgent: i.Urgent}
 			if i.Waiting > 0 {
-				tell.Reason = "waiting for " + i.Waiting.String()
+				tell.Reason = "pending for " + i.Waiting.String()
 			}
 			add(name, fmt.Sprintf("asked %s %d %s", a.State, a.AskedAt, i.Waiting), tell)
 		}

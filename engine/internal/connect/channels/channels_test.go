@@ -124,7 +124,7 @@ func TestUpdate_NotifiesMatchingChannelsOnce(t *testing.T) {
 	}
 	o.now = shown.Again
 	shown, told = o.updateRun(t, st, shown)
-	assertSent(t, told, "r1 live: live "+asked+" 30m true waiting for 30m")
+	assertSent(t, told, "r1 live: live "+asked+" 30m true pending for 30m")
 	shown, told = o.updateRun(t, st, shown, events.ApprovalRequested)
 	assertSent(t, told)
 	st = &run.State{ID: "r1", Workflow: "shop", Phase: "done", Outcome: "failed", Ends: 1, Given: []*run.Approval{st.Open}}
@@ -163,7 +163,7 @@ func TestDigest_ReportsEachRunOnce(t *testing.T) {
 	o.sendErr = fmt.Errorf("away")
 	assertSent(t, digests())
 	o.sendErr = nil
-	text := "Runs since Wed 23 Dec 09:00 UTC: 1 failed, 1 rejected, 1 succeeded\n" +
+	text := "Runs since Dec 23, 2026 09:00 UTC: 1 failed, 1 rejected, 1 succeeded\n" +
 		"two: ended failed https://p.example/runs/r2\nthree: since then rejected https://p.example/runs/r3\none: ended succeeded https://p.example/runs/r1"
 	assertSent(t, digests(), fmt.Sprintf("Digest for daily daily: digest %d false %s", due().Unix(), text))
 	assertSent(t, digests())

@@ -16,6 +16,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -44,7 +45,6 @@ const (
 	stateKeyPrefix     = "digest.sent."
 	digestPollInterval = 15 * time.Second
 	maxDigestLines     = 20
-	digestTimeLayout   = "Mon 2 Jan 15:04 MST"
 )
 
 // addToDigest stores a run for the next digest of a channel.
@@ -205,20 +205,24 @@ func (m *Mirror) formatDigest(d *workflows.Digest, since time.Time, items []*dig
 			}
 		}
 		if n > 0 {
-			counts = append(counts, fmt.Sprintf("%d %s", n, cmp.Or(outcome, "in progress")))
+			counts = append(counts, fmt.Sprintf("%d %s", n, strings.ToLower(statusLabel(outcome))))
 		}
 	}
 	for _, i := range items[:min(len(items), maxDigestLines)] {
-		lines = append(lines, strings.Join(strings.Fields(i.Title+": "+cmp.Or(i.Short, i.Outcome, "in progress")), " ")+" "+cmp.Or(m.Link(i.Run), "("+i.Run+")"))
+		lines = append(lines, strings.Join(strings.Fields(i.Title+": "+cmp.Or(i.Short, statusLabel(i.Outcome))), " ")+" "+cmp.Or(m.Link(i.Run), "("+i.Run+")"))
 	}
 	if more := len(items) - maxDigestLines; more > 0 {
 		lines = append(lines, fmt.Sprintf("and %d more", more))
 	}
+	var clock render.Clock
 	if loc, err := workflows.Zone(d.Timezone); err == nil {
-		since = since.In(loc)
+		clock.Location = loc
 	}
-	return fmt.Sprintf("Runs since %s: %s\n%s", since.Format(digestTimeLayout), strings.Join(counts, ", "), strings.Join(lines, "\n"))
+	return fmt.Sprintf("Runs since %s: %s\n%s", clock.Time(since), strings.Join(counts, ", "), strings.Join(lines, "\n"))
 }
+
+// statusLabel returns the label of an outcome, which is empty for an unfinished run.
+func statusLabel(outcome string) string { return cmp.Or(render.OutcomeLabel(outcome), "In progress") }
 
 // deleteOrphanedDigests deletes the stored data of channels that no longer have a
 // digest.

@@ -16,6 +16,5 @@ func SetCloudAPIRoot(m connect.Mirror, root string) {
 
 var (
 	EscapeMarkdown   = escapeMarkdown
-	TruncateLine     = truncateLine
 	SelectConnection = selectConnection
 )

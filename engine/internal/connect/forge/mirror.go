@@ -198,7 +198,7 @@ func (m *Mirror) publishUnlessDenied(feature, repository string, publish func() 
 // publishStatus updates the run's check on its commit. If the update is throttled,
 // it returns the time to try again.
 func (m *Mirror) publishStatus(ctx context.Context, s *publishedState, r *runReport) (retryAt time.Time, err error) {
-	reason := truncateLine(r.reason, maxGitHubDescription)
+	reason := forgeapi.Line(r.reason, maxGitHubDescription)
 	same := s.Phase == r.phase
 	switch due := s.SentAt.Add(reasonUpdateInterval); {
 	case s.Below: // the parent's status covers this run

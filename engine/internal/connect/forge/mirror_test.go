@@ -399,7 +399,7 @@ func TestSelectConnection_MatchesHost(t *testing.T) {
 	}
 }
 
-func TestEscapeMarkdownAndTruncateLine(t *testing.T) {
+func TestEscapeMarkdown(t *testing.T) {
 	for in, want := range map[string]string{
 		"release 1.2 (final)":                 "release 1.2 (final)",
 		"@acme/team fixes #12 and !7":         "&#64;\u200bacme/team fixes &#35;\u200b12 and &#33;\u200b7",
@@ -409,11 +409,5 @@ func TestEscapeMarkdownAndTruncateLine(t *testing.T) {
 		if got := forge.EscapeMarkdown(in); got != want {
 			t.Errorf("%q is written %q", in, got)
 		}
-	}
-	if got := forge.TruncateLine("approve waits for approval: "+strings.Repeat("ä", 140), 140); got != "approve waits for approval: "+strings.Repeat("ä", 111)+"…" {
-		t.Errorf("cut to %q", got)
-	}
-	if got := forge.TruncateLine("one two three", 10); got != "one two…" {
-		t.Errorf("cut to %q", got)
 	}
 }

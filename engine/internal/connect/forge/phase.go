@@ -1,12 +1,8 @@
 package forge
 
 import (
-	"strings"
-	"unicode/utf8"
-
 	"github.com/penstock-cd/penstock/engine/internal/connect"
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
 // phase is the state of a run or a deployment, reduced to the values that Git
@@ -62,20 +58,6 @@ var (
 	gitLabDeploymentStates     = stateNames{phaseRunning: "running", phaseSucceeded: "success", phaseFailed: "failed", phaseCanceled: "canceled", phaseRolledBack: "canceled"}
 	dataCenterDeploymentStates = stateNames{phaseWaiting: "PENDING", phaseRunning: "IN_PROGRESS", phaseSucceeded: "SUCCESSFUL", phaseFailed: "FAILED", phaseCanceled: "CANCELLED", phaseRolledBack: "ROLLED_BACK"}
 )
-
-// truncateLine returns text as one line of at most n characters, breaking at a word
-// boundary if one is close.
-func truncateLine(text string, n int) string {
-	text = forgeapi.Line(text, 10*n)
-	if utf8.RuneCountInString(text) <= n {
-		return text
-	}
-	short := string([]rune(text)[:n-1])
-	if i := strings.LastIndexByte(short, ' '); i > len(short)/2 {
-		short = short[:i]
-	}
-	return strings.TrimRight(short, " ,;:") + "…"
-}
 
 // newProvider returns the provider implementation for a client.
 func newProvider(c *Client) provider {

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/forgeapi"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // commentSection is one workflow's section of a comment. It describes the workflow's
@@ -71,12 +73,12 @@ func (m *Mirror) formatSection(s *publishedState, r *runReport, view *events.Run
 // describeRunStatus returns the status of a run, in Markdown.
 func describeRunStatus(r *runReport, view *events.RunView) string {
 	if r.phase == phaseRunning { // the details change too often for a comment
-		return "in progress"
+		return "In progress"
 	}
 	text := escapeMarkdown(r.reason)
 	for _, w := range view.Waiting {
-		if w.What == "approval" && len(w.Can) > 0 {
-			text += ". Approvers: " + escapeMarkdown(joinNames(w.Can))
+		if w.What == events.WaitApproval && len(w.Can) > 0 {
+			text = render.Sentence(text) + " Approvers: " + escapeMarkdown(render.And(render.Limit(w.Can, maxNames)))
 		}
 	}
 	return text
@@ -84,13 +86,6 @@ func describeRunStatus(r *runReport, view *events.RunView) string {
 
 // maxNames is the maximum number of approvers that a comment lists.
 const maxNames = 5
-
-func joinNames(names []string) string {
-	if more := len(names) - maxNames; more > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames], ", "), more)
-	}
-	return strings.Join(names, ", ")
-}
 
 // describe returns a line of Markdown about the deployment, or "" if there is
 // nothing to report.
@@ -103,7 +98,7 @@ func (p *deploymentState) describe() string {
 	case phaseRunning:
 		return "Deploying to " + name
 	case phaseSucceeded:
-		return "Live in " + name + " since " + p.At.UTC().Format("2006-01-02 15:04 MST")
+		return "Live in " + name + " since " + render.Clock{}.Time(p.At.Truncate(time.Minute))
 	case phaseFailed:
 		return "Deployment to " + name + " failed"
 	case phaseRolledBack:

@@ -48,8 +48,8 @@ func (d *fakeEngine) updateWaitReason() {
 	lacks := fmt.Sprintf("%d more lead", 2-len(d.decisions))
 	d.run.SeatsFor = []string{"production"}
 	d.run.Waiting = []events.WaitReason{{State: "approve", What: "approval", Content: d.content, Missing: []string{lacks}, Can: []string{"li", "marta"}, Until: &until,
-		Bound:  map[string]string{"inputs.note": "<https://evil.example|see here>", "what goes to production": "sha256:ab12"},
-		People: []events.PersonView{{User: "li", Roles: []string{"lead"}, Can: true}, {User: "jonas", Roles: []string{"head"}}}, Next: []string{"penstock approve k3f9"}}}
+		Bound:  map[string]string{"inputs.note": "<https://evil.example|see here>", "deploys to production": "sha256:ab12"},
+		People: []events.PersonView{{User: "li", Roles: []string{"lead"}, Can: true}, {User: "jonas", Roles: []string{"head"}}}}}
 }
 
 func (d *fakeEngine) emitEvent(typ string, h events.Happening) {
@@ -60,11 +60,11 @@ func (d *fakeEngine) emitEvent(typ string, h events.Happening) {
 	d.eventAdded = make(chan struct{})
 }
 
-// notify emits a notification about the pending approval.
-func (d *fakeEngine) notify(reason string) {
+// notify emits a standard notification about the pending approval.
+func (d *fakeEngine) notify(reason string, escalatedTo ...string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.emitEvent(events.Notification, events.Happening{Channel: "releases", Reason: reason, Content: d.content, Text: "release v1 k3f9: waits"})
+	d.emitEvent(events.Notification, events.Happening{Channel: "releases", Reason: reason, Content: d.content, Roles: escalatedTo, Standard: true, Text: "the standard text"})
 }
 
 // changeContent replaces the content to approve without emitting an event.
@@ -84,10 +84,10 @@ func (d *fakeEngine) decide(who string, r events.Decide) error {
 	case d.decidedBy[r.ID] == who:
 		return nil
 	case who == "ana":
-		return newRefusal(events.CodeDenied, "ana wrote this change, and its authors may not approve it")
+		return newRefusal(events.CodeDenied, "ana is an author of this change")
 	case r.Content != d.content:
 		d.emitEvent(events.ApprovalRefused, events.Happening{})
-		return newRefusal(events.CodeConflict, "the content has changed since you looked")
+		return newRefusal(events.CodeConflict, "the content has changed")
 	case slices.Contains(slices.Collect(func(yield func(string) bool) {
 		for _, by := range d.decidedBy {
 			if !yield(by) {
@@ -95,7 +95,7 @@ func (d *fakeEngine) decide(who string, r events.Decide) error {
 			}
 		}
 	}), who):
-		return newRefusal(events.CodeConflict, who+" has approved this already; a person counts once")
+		return newRefusal(events.CodeConflict, who+" has already approved")
 	}
 	d.decidedBy[r.ID] = who
 	d.decisions = append(d.decisions, r)
@@ -129,7 +129,7 @@ func (d *fakeEngine) clientFor(who string) connect.Ask {
 			*result.(*events.Redeployment) = events.Redeployment{Run: events.RunView{ID: "r9"}, Plan: d.plan}
 		case events.GetRun:
 			if !strings.HasPrefix("k3f9", r.Run) {
-				return newRefusal(events.CodeNotFound, "there is no run "+r.Run)
+				return newRefusal(events.CodeNotFound, "run "+r.Run+" not found")
 			}
 			*result.(*events.RunView) = d.run
 		case events.ListRuns:
@@ -233,7 +233,7 @@ func (o *fixture) postApprovalRequest() slacktest.Message {
 	o.t.Helper()
 	o.startMirror()
 	o.notify("")
-	return o.waitForMessage("waiting for approval")
+	return o.waitForMessage("Waiting for approval")
 }
 
 // waitForMessage waits until the channel's only message contains text, and returns

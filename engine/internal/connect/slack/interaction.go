@@ -15,6 +15,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/repeat"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // responseTimeout is the time limit for responding to a click or a command.
@@ -155,7 +156,7 @@ func (p *userSession) submitDecision(ctx context.Context, d events.Decide, targe
 	if err := p.callEngine(ctx, events.VerbGet, events.GetRun{Run: target.Run}, &run); err == nil { // the decision was recorded even if this fails
 		text = "\n" + statusLine(&run)
 	}
-	p.respond(ctx, messageContent{text: fmt.Sprintf("You %s %s.%s", d.Decision, formatLink(p.opts.Link(run.ID), escapeLine(run.Title)), text)}, private)
+	p.respond(ctx, messageContent{text: fmt.Sprintf("You %s %s.%s", render.Decision(d.Decision), formatLink(p.opts.Link(run.ID), escapeLine(run.Title)), text)}, private)
 }
 
 // dialogMetadata is the private metadata of the rejection dialog.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/internal/connect"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // messageContent is the text and blocks to post to Slack.
@@ -65,12 +66,12 @@ func statusLine(run *events.RunView) string {
 	case "":
 		return outcomeEmoji[run.Outcome] + " " + escapeLine(run.Short)
 	case events.DoingWorking:
-		return ":gear: running " + escapeLine(run.State)
+		return ":gear: Running " + escapeLine(run.State)
 	case events.DoingPeople:
 		if len(run.SeatsFor) > 0 {
-			return ":raised_hand: waiting for approval of " + joinNames(run.SeatsFor)
+			return ":raised_hand: Waiting for approval of " + joinNames(run.SeatsFor)
 		}
-		return ":raised_hand: waiting for approval"
+		return ":raised_hand: Waiting for approval"
 	}
 	return ":hourglass: " + escapeLine(run.Short)
 }
@@ -81,7 +82,9 @@ var outcomeEmoji = map[string]string{events.Succeeded: ":white_check_mark:", eve
 // pendingApproval returns the request that a run is waiting for users to decide on,
 // or nil.
 func pendingApproval(run *events.RunView) *events.WaitReason {
-	i := slices.IndexFunc(run.Waiting, func(w events.WaitReason) bool { return w.What == "approval" && len(w.Next) > 0 })
+	i := slices.IndexFunc(run.Waiting, func(w events.WaitReason) bool {
+		return w.What == events.WaitApproval && w.Code != events.WaitCodeBlocked
+	})
 	if i < 0 {
 		return nil
 	}
@@ -136,17 +139,17 @@ func (a *App) describeChanges(ctx context.Context, ask connect.Ask, run *events.
 func shortCommit(commit string) string { return escapeLine(commit[:min(len(commit), 7)]) }
 
 // describeRequirements lists the approvals that are still required, the decisions so
-// far, the approvers and the expiration time. For a rule, it shows only the part
-// that depends on approvers.
+// far, the approvers and the expiration time. For a rule that is partly satisfied,
+// it adds the part that depends on approvers.
 func describeRequirements(run *events.RunView, open *events.WaitReason) []string {
 	all := []string{"*Still required*"}
 	for _, m := range open.Missing {
-		for _, r := range open.Rules {
-			if r.Value != true && r.Residual != "" {
-				m = strings.Replace(m, r.Source, r.Residual, 1)
-			}
-		}
 		all = append(all, "• "+escapeLine(m))
+	}
+	for _, r := range open.Rules {
+		if isPartlySatisfied(r) {
+			all = append(all, "Remaining condition: "+escapeLine(r.Residual))
+		}
 	}
 	if len(open.Have) > 0 {
 		all = append(all, "*Decisions*")
@@ -165,17 +168,23 @@ func describeRequirements(run *events.RunView, open *events.WaitReason) []string
 	return append(all, strings.Join(last, " · "))
 }
 
+// isPartlySatisfied reports whether r is a failing requirement that has no message
+// of its own and of which only a part depends on approvers.
+func isPartlySatisfied(r events.RuleReason) bool {
+	if r.Value == true || r.Missing != "" || r.Name == "auto" || r.Name == "reject" {
+		return false
+	}
+	return r.Residual != "" && len(strings.Fields(r.Residual)) < len(strings.Fields(r.Source))
+}
+
 // joinNames escapes and joins names, truncating a long list.
 func joinNames(items []string) string {
 	const maxNames = 15
 	var names []string
-	for _, name := range items[:min(len(items), maxNames)] {
+	for _, name := range render.Limit(items, maxNames) {
 		names = append(names, escapeLine(name))
 	}
-	if more := len(items) - maxNames; more > 0 {
-		names = append(names, fmt.Sprintf("%d more", more))
-	}
-	return strings.Join(names, ", ")
+	return render.And(names)
 }
 
 // approvalButtons returns the Approve, Reject and Open actions. Anyone who sees

@@ -174,8 +174,7 @@ type notification struct {
 // message already shows. Markup in the template is preserved, but interpolated
 // values are escaped.
 func (a *App) customMarkup(n *notification) string {
-	isOverride := n.Content == "" && len(n.Environments) > 0
-	if strings.HasPrefix(n.Text, n.Title+" "+n.Run+": ") && !isOverride {
+	if n.Standard {
 		return ""
 	}
 	if c := a.opts.Catalog().Channels[n.Channel]; c != nil {

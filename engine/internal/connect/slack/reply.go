@@ -9,6 +9,7 @@ import (
 	"github.com/slack-go/slack"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // postReplies posts decision comments, and notifications after the first, to the
@@ -43,7 +44,7 @@ func (u *channelUpdate) formatReply(ctx context.Context, e *events.Event) (text 
 		if err != nil || h.Comment == "" {
 			return "", false
 		}
-		return fmt.Sprintf("%s (%s):\n%s", escapeLine(h.By), escapeLine(describeDecision(h)), blockQuote(h.Comment)), false
+		return fmt.Sprintf("%s %s:\n%s", escapeLine(h.By), escapeLine(describeDecision(h)), blockQuote(h.Comment)), false
 	}
 	if u.lastNotification == nil || e.ID != u.lastNotification.id || !e.Time.After(u.Covers) {
 		return "", false
@@ -56,8 +57,9 @@ func (u *channelUpdate) formatReply(ctx context.Context, e *events.Event) (text 
 	if text == "" {
 		text = statusLine(u.Run)
 	}
-	if u.lastNotification.Reason != "" && !strings.Contains(text, u.lastNotification.Reason) {
-		text = escapeLine(u.lastNotification.Reason) + ": " + text
+	// The engine adds every reason except a reminder to the text of a template.
+	if n := u.lastNotification; n.Reason == events.Reminder || n.Standard && n.Reason != "" {
+		text += " (" + escapeLine(n.Reason) + ")"
 	}
 	if mentions := u.formatMentions(ctx, open); mentions != "" {
 		return text + "\n" + mentions, false
@@ -65,17 +67,12 @@ func (u *channelUpdate) formatReply(ctx context.Context, e *events.Event) (text 
 	return text, true
 }
 
-// describeDecision returns a short description of a decision.
+// describeDecision returns a decision as a predicate, such as "approved".
 func describeDecision(h *events.Happening) string {
-	switch h.Decision {
-	case events.RequestChanges:
-		return "requested changes"
-	case events.Delegate:
-		return "delegated to " + h.To
-	case events.NameAuthors:
-		return "named the authors"
+	if h.Decision == events.Delegate {
+		return render.Decision(h.Decision) + " to " + h.To
 	}
-	return h.Decision
+	return render.Decision(h.Decision)
 }
 
 func blockQuote(text string) string {
@@ -91,11 +88,17 @@ const maxMentions = 10
 // unsuccessful run.
 func (u *channelUpdate) formatMentions(ctx context.Context, open *events.WaitReason) string {
 	var who []string
-	role, escalated := strings.CutPrefix(u.lastNotification.Reason, "escalated to ")
+	escalatedTo := u.lastNotification.Roles
+	isAsked := func(p events.PersonView) bool {
+		if len(escalatedTo) == 0 {
+			return p.Can
+		}
+		return slices.ContainsFunc(p.Roles, func(role string) bool { return slices.Contains(escalatedTo, role) })
+	}
 	switch {
 	case open != nil:
 		for _, p := range open.People {
-			if p.User != "" && (escalated && slices.Contains(p.Roles, role) || !escalated && p.Can) {
+			if p.User != "" && isAsked(p) {
 				who = append(who, p.User)
 			}
 		}

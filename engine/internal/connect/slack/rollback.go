@@ -79,7 +79,7 @@ func rollbackButtons(plan *events.RollbackPlan) slack.Block {
 	effect := "This deploys an earlier version to " + plan.Environment + "."
 	buttons := []slack.BlockElement{button(actionRollback, "Roll back", effect)}
 	if plan.MayHold {
-		buttons = append(buttons, button(actionRollbackAndHold, "Roll back and hold", effect+" Other deployments are blocked until the hold is lifted."))
+		buttons = append(buttons, button(actionRollbackAndHold, "Roll back and hold", effect+" Other deployments are blocked until the hold is removed."))
 	}
 	return slack.NewActionBlock("back", buttons...)
 }
@@ -101,7 +101,7 @@ func (p *userSession) startRollback(ctx context.Context, id, value string, hold 
 	run := escapeLine(started.Run.ID)
 	all := []string{fmt.Sprintf("Run %s is rolling back %s to %s.", formatLink(p.opts.Link(started.Run.ID), run), escapeLine(b.Environment), escapeLine(render.Version(render.ArtifactsOf(&started.Plan.Target))))}
 	if hold {
-		all = append(all, fmt.Sprintf("The environment is held. To lift the hold, run `penstock environments unhold %s`.", escapeLine(b.Environment)))
+		all = append(all, fmt.Sprintf("The environment is on hold. To remove the hold, run `penstock environments unhold %s`.", escapeLine(b.Environment)))
 	}
 	if len(started.Plan.Approvals) > 0 {
 		all = append(all, fmt.Sprintf("It needs approval. Approvers can use `/penstock approve %s`.", run))

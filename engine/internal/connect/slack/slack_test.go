@@ -21,7 +21,7 @@ func TestApproveButton(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			o := newFixture(t, sockets)
 			m := o.postApprovalRequest()
-			for _, text := range []string{"<https://penstock.example/runs/k3f9|release v1 &lt;!channel&gt;>", "what goes to production: sha256:ab12", "2 more lead", "li, marta", "<!date^1764003600^",
+			for _, text := range []string{"<https://penstock.example/runs/k3f9|release v1 &lt;!channel&gt;>", "deploys to production: sha256:ab12", "2 more lead", "li and marta", "<!date^1764003600^",
 				"&lt;https://evil.example|see here&gt;"} {
 				if !strings.Contains(m.Shown(), text) {
 					t.Errorf("%q is not shown in\n%s", text, m.Shown())
@@ -57,13 +57,13 @@ func TestApproveButton_ErrorsAreEphemeral(t *testing.T) {
 		}
 	}
 	refused("USTRANGER", "approve", "YOUR-NAME: {identities: ['slack:T1/USTRANGER']}")
-	refused("UANA", "approve", "its authors may not approve it")
+	refused("UANA", "approve", "ana is an author of this change")
 	o.changeContent("sha256:two")
-	refused("ULI", "approve", "the content has changed since you looked")
-	o.Until("the message shows what waits now", func() bool { return o.Messages("C1")[0].Edits == 1 })
-	m = o.waitForMessage("waiting")
+	refused("ULI", "approve", "the content has changed")
+	o.Until("the message shows the new content", func() bool { return o.Messages("C1")[0].Edits == 1 })
+	m = o.waitForMessage("Waiting")
 	refused("ULI", "approve", "You approved")
-	refused("ULI", "approve", "a person counts once")
+	refused("ULI", "approve", "li has already approved")
 	if len(o.decisions) != 1 {
 		t.Errorf("decided was %+v", o.decisions)
 	}
@@ -76,7 +76,7 @@ func TestRejectButton_PostsReasonInThread(t *testing.T) {
 	o.Submit("ULI", "why", "comment", "the migration\nis missing <!here>")
 	o.waitForMessage("rejected in state stopped")
 	o.Until("a reply", func() bool { return len(o.Replies(m.TS)) == 1 })
-	if r := o.Replies(m.TS)[0]; r.Text != "li (rejected):\n>the migration\n>is missing &lt;!here&gt;" || r.Broadcast {
+	if r := o.Replies(m.TS)[0]; r.Text != "li rejected:\n>the migration\n>is missing &lt;!here&gt;" || r.Broadcast {
 		t.Errorf("the thread has %+v", r)
 	}
 }
@@ -84,16 +84,39 @@ func TestRejectButton_PostsReasonInThread(t *testing.T) {
 func TestReminder_MentionsApprovers(t *testing.T) {
 	o := newFixture(t, 1)
 	m := o.postApprovalRequest()
-	for i, c := range []struct{ reason, calls string }{{events.Reminder, "<@ULI>"}, {"escalated to head", "<@UJONAS>"}, {"escalated to nobody", ""}} {
-		o.notify(c.reason)
+	for i, c := range []struct {
+		reason      string
+		escalatedTo []string
+		calls       string
+	}{{events.Reminder, nil, "<@ULI>"}, {"overdue", []string{"head"}, "<@UJONAS>"}, {"overdue", []string{"nobody"}, ""}} {
+		o.notify(c.reason, c.escalatedTo...)
 		o.Until("a reply", func() bool { return len(o.Replies(m.TS)) == i+1 })
 		r := o.Replies(m.TS)[i]
-		if _, called, _ := strings.Cut(r.Text, "\n"); !strings.HasPrefix(r.Text, c.reason+": ") || called != c.calls || r.Broadcast != (c.calls == "") {
+		if status, called, _ := strings.Cut(r.Text, "\n"); status != ":raised_hand: Waiting for approval of production ("+c.reason+")" || called != c.calls || r.Broadcast != (c.calls == "") {
 			t.Errorf("%s: %+v", c.reason, r)
 		}
 	}
-	if m = o.waitForMessage("waiting"); m.Edits != 0 {
+	if m = o.waitForMessage("Waiting"); m.Edits != 0 {
 		t.Errorf("the message was changed %d times", m.Edits)
+	}
+}
+
+func TestMessage_BlockedApprovalHasNoButtons(t *testing.T) {
+	o := newFixture(t, 0)
+	o.run.Waiting[0].Code = events.WaitCodeBlocked
+	if m := o.postApprovalRequest(); m.Has("approve") || strings.Contains(m.Shown(), "the standard text") {
+		t.Errorf("got %s", m.Shown())
+	}
+}
+
+func TestMessage_ShowsRemainingCondition(t *testing.T) {
+	o := newFixture(t, 0)
+	o.run.Waiting[0].Rules = []events.RuleReason{
+		{Name: "rule", Source: "inputs.safe || size(approvals) == 2", Value: false, Residual: "size(approvals) == 2"},
+		{Name: "whole", Source: "size(approvals) == 1", Value: false, Residual: "size(approvals) == 1"},
+	}
+	if shown := o.postApprovalRequest().Shown(); !strings.Contains(shown, "Remaining condition: size(approvals) == 2") || strings.Contains(shown, "== 1") {
+		t.Errorf("got %s", shown)
 	}
 }
 
@@ -104,14 +127,14 @@ func TestTemplate_KeepsMentionsAndEscapesValues(t *testing.T) {
 	o.catalog.Channels["releases"].Spec.Templates = map[string]*workflows.Data{"broken": template}
 	o.emitEvent(events.Notification, events.Happening{Channel: "releases", Text: "<!here> broken by <!channel>"})
 	shown, err := o.app.Update(t.Context(), connect.Change{Run: &o.run, News: o.eventLog})
-	if m := o.waitForMessage("waiting"); err != nil || !strings.Contains(m.Shown(), "\n<!here> broken by &lt;!channel&gt;\n") {
+	if m := o.waitForMessage("Waiting"); err != nil || !strings.Contains(m.Shown(), "\n<!here> broken by &lt;!channel&gt;\n") {
 		t.Errorf("%v; it shows %s", err, m.Shown())
 	}
 	o.emitEvent(events.Notification, events.Happening{Channel: "releases", Text: "<!here> broken by ana"})
 	if _, err := o.app.Update(t.Context(), connect.Change{Run: &o.run, News: o.eventLog[len(o.eventLog)-1:], Before: shown.Memory}); err != nil {
 		t.Fatal(err)
 	}
-	if r := o.Replies(o.waitForMessage("waiting").TS); len(r) != 1 || r[0].Text != "<!here> broken by ana\n<@ULI>" {
+	if r := o.Replies(o.waitForMessage("Waiting").TS); len(r) != 1 || r[0].Text != "<!here> broken by ana\n<@ULI>" {
 		t.Errorf("the thread has %+v", r)
 	}
 }
@@ -126,7 +149,7 @@ func TestCarrierRun_ShowsOnlyItsText(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := o.waitForMessage("2 failed\ncheckout: failed &lt;!here&gt; <https://penstock.example/runs/1?a=1&amp;b=2>\n")
-	if strings.Contains(m.Shown(), "waiting") || len(m.Blocks) < 3 {
+	if strings.Contains(m.Shown(), "Waiting") || len(m.Blocks) < 3 {
 		t.Errorf("%d blocks show %s", len(m.Blocks), m.Shown())
 	}
 }
@@ -143,7 +166,7 @@ func TestUpdate_ThrottlesRunningTasks(t *testing.T) {
 		t.Fatal(err)
 	}
 	o.run.Doing, o.run.State, o.run.Waiting = events.DoingWorking, "build", nil
-	if shown, err = app.Update(t.Context(), connect.Change{Run: &o.run, Before: shown.Memory}); err != nil || time.Until(shown.Again) < 10*time.Minute || o.waitForMessage("waiting").Edits != 0 {
+	if shown, err = app.Update(t.Context(), connect.Change{Run: &o.run, Before: shown.Memory}); err != nil || time.Until(shown.Again) < 10*time.Minute || o.waitForMessage("Waiting").Edits != 0 {
 		t.Errorf("%v; it is shown again at %v", err, shown.Again)
 	}
 }
@@ -195,7 +218,7 @@ func TestOutage_NoLostOrDuplicateMessages(t *testing.T) {
 	o.Until("the comment", func() bool { return len(o.Replies(m.TS)) == 1 })
 	o.notify(events.Reminder)
 	o.Until("the reminder", func() bool { return len(o.Replies(m.TS)) == 2 })
-	if r := o.Replies(m.TS); !strings.Contains(r[0].Text, "good") || !strings.HasPrefix(r[1].Text, "reminder") {
+	if r := o.Replies(m.TS); !strings.Contains(r[0].Text, "good") || !strings.Contains(r[1].Text, "(reminder)") {
 		t.Errorf("the thread has %+v", r)
 	}
 	o.waitForMessage("1 more lead")
@@ -224,7 +247,7 @@ func TestUpdate_SlackErrorsSuggestFix(t *testing.T) {
 	if update("") {
 		t.Error("there is more to show")
 	}
-	o.Delete(o.waitForMessage("waiting").TS)
+	o.Delete(o.waitForMessage("Waiting").TS)
 	o.changeContent("sha256:two")
 	if update("was deleted") {
 		t.Error("a message that somebody has deleted is made again")
@@ -233,7 +256,7 @@ func TestUpdate_SlackErrorsSuggestFix(t *testing.T) {
 	o.notify(events.Reminder)
 	c.News = o.eventLog[len(o.eventLog)-1:]
 	update("")
-	o.waitForMessage("waiting")
+	o.waitForMessage("Waiting")
 }
 
 func TestListen_ReconnectsBeforeDisconnect(t *testing.T) {
@@ -257,7 +280,7 @@ func TestCommands_RespondEphemerally(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			o := newFixture(t, sockets)
 			for command, want := range map[string]string{"": "/penstock approve", "help": "/penstock approve", "dance <!here>": "Unknown command “dance”", "why k3f9": "2 more lead",
-				"why nothing": "there is no run nothing", "runs": "release v1", "rollback": "Which environment?"} {
+				"why nothing": "run nothing not found", "runs": "release v1", "rollback": "Which environment?"} {
 				if m := o.Command("ULI", command); !strings.Contains(m.Shown(), want) || m.Has("approve") {
 					t.Errorf("%q is answered %+v", command, m)
 				}

@@ -8,6 +8,8 @@ import (
 	"unicode/utf16"
 
 	"github.com/slack-go/slack"
+
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Slack's length limits, in characters.
@@ -45,8 +47,9 @@ func utf16Length(text string) (n int) {
 	return n
 }
 
-// truncate shortens text to limit characters, at a word boundary if possible, and
-// ends it with an ellipsis.
+// truncate shortens text to limit characters, and ends it with an ellipsis. Unlike
+// render.Truncate, it counts UTF-16 code units and prefers a word boundary, so that
+// it does not split an entity or a URL in markup.
 func truncate(text string, limit int) string {
 	if utf16Length(text) <= limit {
 		return text
@@ -72,7 +75,7 @@ func truncate(text string, limit int) string {
 func joinWithinLimit(all []string, limit int) string {
 	text := strings.Join(all, "\n")
 	for n := len(all) - 1; n > 0 && utf16Length(text) > limit; n-- {
-		text = strings.Join(all[:n], "\n") + fmt.Sprintf("\n… and %d more lines", len(all)-n)
+		text = strings.Join(all[:n], "\n") + "\n… and " + render.Count(len(all)-n, "more line")
 	}
 	return text
 }

@@ -8,6 +8,7 @@ import (
 	trace "go.opentelemetry.io/proto/slim/otlp/trace/v1"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // spanEventTypes lists the event types that are recorded as events on the span of
@@ -68,7 +69,7 @@ func setOutcome(s *trace.Span, outcome string, err *events.TaskError) {
 	s.Status = &trace.Status{Code: trace.Status_STATUS_CODE_ERROR}
 	if err != nil {
 		line, _, _ := strings.Cut(err.Message, "\n")
-		s.Status.Message = strings.ToValidUTF8(line[:min(len(line), 250)], "")
+		s.Status.Message = strings.ToValidUTF8(render.TruncateBytes(line, 250), "")
 		s.Attributes = append(s.Attributes, stringAttr("error.type", err.Code))
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Event types. Those under dev.cdevents are defined by CDEvents 0.5; the others
@@ -134,7 +135,7 @@ func (e *Event) message(publisher, id string, now time.Time) (*events.Event, err
 func (e *Event) trim() {
 	e.SHA = e.Commit
 	e.Title, _, _ = strings.Cut(strings.TrimSpace(e.Title), "\n")
-	e.Title, e.Text = clip(e.Title, maxTitle), clip(e.Text, maxText)
+	e.Title, e.Text = render.TruncateBytes(e.Title, maxTitle), render.TruncateBytes(e.Text, maxText)
 	if !strings.Contains(e.Author, "@") { // GitLab hides some
 		e.Author = ""
 	}
@@ -150,10 +151,6 @@ func (e *Event) trim() {
 	if size > maxPaths {
 		e.Paths = nil
 	}
-}
-
-func clip(text string, most int) string {
-	return strings.ToValidUTF8(text[:min(len(text), most)], "")
 }
 
 // setRef sets the branch or tag from a full ref name. It returns false for other
