@@ -115,7 +115,7 @@ func TestClockSkew_SuspendsTimersOnSkewedEngine(t *testing.T) {
 		e.wallClock = func() time.Time { return time.Now().Add(72 * time.Hour) }
 	})
 	awaitPartitionsShared(t, a, b)
-	if why := b.owner.ClockHeld(); !strings.Contains(why, "72h0m0s ahead of that of the NATS server") {
+	if why := b.owner.ClockHeld(); !strings.Contains(why, "3d ahead of the NATS server's") {
 		t.Errorf("the wrong clock: %q", why)
 	}
 	if why := a.owner.ClockHeld(); why != "" {

@@ -43,7 +43,7 @@ func TestChannel_NotifiedOfSubscribedRuns(t *testing.T) {
 		told = slices.DeleteFunc(m.publishedEvents(t), func(e string) bool { return !strings.Contains(e, events.Notification) })
 		return len(told) > 0
 	})
-	if text := strings.Join(told, "\n"); strings.Contains(text, before.ID) || !strings.Contains(text, after.ID+": failed in state over") {
+	if text := strings.Join(told, "\n"); strings.Contains(text, before.ID) || !strings.Contains(text, after.ID+": Failed in state over") {
 		t.Errorf("told\n%s", text)
 	}
 
@@ -54,7 +54,7 @@ func TestChannel_NotifiedOfSubscribedRuns(t *testing.T) {
 	})
 	var message events.ChannelMessage
 	m.mustRequest(t, events.VerbChannelPreview, events.PreviewChannel{Channel: "payments", Run: before.ID}, &message)
-	if !strings.Contains(message.Text, before.ID+": failed in state over") {
+	if !strings.Contains(message.Text, before.ID+": Failed in state over") {
 		t.Errorf("the preview is %+v", message)
 	}
 	if a := m.requestAs(t, "zoe", events.VerbChannelTest, events.TestChannel{ID: "t", Channel: "payments"}); a.Code != events.CodeDenied {

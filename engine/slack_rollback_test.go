@@ -113,5 +113,5 @@ func TestSlack_RollbackIsStartedAndApproved(t *testing.T) {
 	}
 	click("UANA", summary, "rollback-hold", "It needs approval")
 	approveAndDeploy(3, "v1", "ana requested a rollback")
-	click("UANA", summary, "rollback", "Nothing was done")
+	click("UANA", summary, "rollback", "Request failed")
 }

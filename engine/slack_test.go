@@ -92,18 +92,18 @@ func TestSlack_ApprovesRun(t *testing.T) {
 			t.Errorf("%s is told %q, want %q", user, a.Text, want)
 		}
 	}
-	told("UANA", "its starter may not approve it")
+	told("UANA", "ana started this run")
 	told("UKIM", "kim")
 	told("ULI", "You approved")
 	shows("needs 1 more approval from lead")
-	told("ULI", "a person counts once")
+	told("ULI", "each user counts only once")
 	if _, err := m.broker.AddPrincipal(bus.KindUser, "marta", ""); err != nil {
 		t.Fatal(err)
 	}
 	if err := m.broker.RevokePrincipal(bus.KindUser, "marta"); err != nil {
 		t.Fatal(err)
 	}
-	told("UMARTA", "the credential of marta was revoked")
+	told("UMARTA", "the credential of user marta was revoked")
 	if _, err := m.broker.AddPrincipal(bus.KindUser, "marta", ""); err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +139,7 @@ func TestSlack_ApprovesRun(t *testing.T) {
 		t.Errorf("who may read no run is told of %s", a.Shown())
 	}
 	header, body := slacktest.Signed("guess", time.Now(), nil)
-	if _, err := hooks.Take(t.Context(), "slack", api.Webhook{Header: header, Body: body}); err == nil || !strings.Contains(err.Error(), "not proved") {
+	if _, err := hooks.Take(t.Context(), "slack", api.Webhook{Header: header, Body: body}); err == nil || !strings.Contains(err.Error(), "Slack signature") {
 		t.Errorf("a forged request is answered %v", err)
 	}
 }

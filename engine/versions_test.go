@@ -158,7 +158,7 @@ func TestOlderEngine_StopsAtNewerRecords(t *testing.T) {
 			continue
 		}
 		strange[id] = true
-		if why := stopped[vp]; why == nil || !strings.Contains(why.Error(), "run the newer version") {
+		if why := stopped[vp]; why == nil || !strings.Contains(why.Error(), "upgrade Penstock") {
 			t.Errorf("partition %d, which the next version has written to: %v", vp, why)
 		}
 	}
@@ -170,7 +170,7 @@ func TestOlderEngine_StopsAtNewerRecords(t *testing.T) {
 	}
 	eventually(t, "subscribers are told of a stopped partition", func() bool {
 		return slices.ContainsFunc(a.publishedEvents(t), func(e string) bool {
-			return strings.Contains(e, events.PartitionStopped) && strings.Contains(e, "run the newer version")
+			return strings.Contains(e, events.PartitionStopped) && strings.Contains(e, "upgrade Penstock")
 		})
 	})
 	eventually(t, "the other engine says what is stopped", func() bool {
@@ -194,7 +194,7 @@ func TestOlderEngine_StopsAtNewerRecords(t *testing.T) {
 	}
 	for id := range strange {
 		for _, m := range []*testEngine{a, c} {
-			if answer := cancel(m, id); answer.Code != events.CodeStopped || !strings.Contains(answer.Reason, "run the newer version") {
+			if answer := cancel(m, id); answer.Code != events.CodeStopped || !strings.Contains(answer.Reason, "upgrade Penstock") {
 				t.Errorf("asked of a run that cannot be read, %s answers %+v", m.o.Instance, answer)
 			}
 		}

@@ -251,16 +251,16 @@ func TestStartRun_ReportsAllInputErrors(t *testing.T) {
 		b.lastID++
 		return events.StartRun{ID: fmt.Sprintf("bad-%d", b.lastID), Workflow: workflow, Inputs: inputs}
 	}
-	b.assertRejected(t, b.marta, events.VerbStart, start("nowhere", nil), events.CodeNotFound, `there is no workflow "nowhere"`, "penstock definitions")
-	b.assertRejected(t, b.marta, events.VerbStart, start("simple", nil), events.CodeInvalid, `input "change" (string) is missing`)
+	b.assertRejected(t, b.marta, events.VerbStart, start("nowhere", nil), events.CodeNotFound, `workflow "nowhere" not found`, "penstock definitions")
+	b.assertRejected(t, b.marta, events.VerbStart, start("simple", nil), events.CodeInvalid, `input "change" is required (string)`)
 	b.assertRejected(t, b.marta, events.VerbStart, start("simple", map[string]any{"change": "UPPER", "count": "lots", "chnage": "x"}), events.CodeInvalid,
-		`"UPPER" does not match the pattern`, `input "count"`, `there is no input "chnage"`, "it takes change and count")
+		`"UPPER" does not match the pattern`, `input "count"`, `input "chnage" is unknown`, "the workflow accepts change and count")
 	b.assertRejected(t, b.marta, events.VerbStart, events.StartRun{Workflow: "simple"}, events.CodeInvalid, "ID", "required")
 	b.assertRejected(t, b.login(bus.KindUser, "nobody"), events.VerbStart, start("simple", map[string]any{"change": "x"}), events.CodeDenied, "nobody may not start simple")
-	b.assertRejected(t, b.marta, events.VerbGet, events.GetRun{Run: "zzzz"}, events.CodeNotFound, `there is no run "zzzz"`)
-	b.assertRejected(t, b.marta, "run.fly", nil, events.CodeNotFound, `there is no verb "run.fly"`)
-	b.assertRejected(t, b.marta, events.VerbStart, json.RawMessage(`[1]`), events.CodeInvalid, "not the JSON that is asked for")
-	b.assertRejected(t, b.marta, events.VerbStart, start("simple", map[string]any{"change": strings.Repeat("x", 900<<10)}), events.CodeInvalid, `input "change" has 921613 bytes`, "may have 262144 together")
+	b.assertRejected(t, b.marta, events.VerbGet, events.GetRun{Run: "zzzz"}, events.CodeNotFound, `run "zzzz" not found`)
+	b.assertRejected(t, b.marta, "run.fly", nil, events.CodeNotFound, `unknown verb "run.fly"`)
+	b.assertRejected(t, b.marta, events.VerbStart, json.RawMessage(`[1]`), events.CodeInvalid, "invalid JSON in the request")
+	b.assertRejected(t, b.marta, events.VerbStart, start("simple", map[string]any{"change": strings.Repeat("x", 900<<10)}), events.CodeInvalid, `input "change" is too large (921613 bytes`, "all inputs together is 262144")
 	b.assertStillWorks(t)
 }
 
@@ -312,9 +312,9 @@ func TestInvalidEvents_AreRejectedWithReason(t *testing.T) {
 		{"\x00\xff nonsense", "not a CloudEvent in structured JSON"},
 		{`{"specversion":"0.3","id":"1","source":"shop","type":"com.example.simple"}`, `"specversion" is "0.3", want "1.0"`},
 		{`{"specversion":"1.0","id":"","source":"shop","type":"com.example.simple"}`, `attribute "id" is required`},
-		{`{"specversion":"1.0","id":"f1","source":"bank","type":"com.example.simple","data":{"change":"x"}}`, `publisher "shop" may not speak as source "bank"`},
+		{`{"specversion":"1.0","id":"f1","source":"bank","type":"com.example.simple","data":{"change":"x"}}`, `publisher "shop" cannot use source "bank"`},
 		{`{"specversion":"1.0","id":"f2","source":"shop","type":"com.example.simple","data":{"change":"UPPER"}}`, "does not match the pattern"},
-		{`{"specversion":"1.0","id":"f3","source":"shop","type":"com.example.simple","data":{}}`, `input "change" (string) is missing`},
+		{`{"specversion":"1.0","id":"f3","source":"shop","type":"com.example.simple","data":{}}`, `input "change" is required (string)`},
 	} {
 		requireNoError(t, raw("shop", []byte(c.body)))
 		expectOutcome("event.refused", c.why)
@@ -339,10 +339,10 @@ func TestInvalidEvents_AreRejectedWithReason(t *testing.T) {
 		e   events.Event
 		why string
 	}{
-		{events.Event{ID: "1", Source: "bank", Type: "t"}, `its source is "bank", and this credential publishes for "git"`},
+		{events.Event{ID: "1", Source: "bank", Type: "t"}, `has source "bank", but this credential can publish only as "git"`},
 		{events.Event{Source: "git", Type: "t"}, `attribute "id" is required`},
-		{events.Event{ID: "1", Source: "git", Type: "t", Data: []byte("{")}, "data is not JSON"},
-		{events.Event{ID: "1", Source: "git", Type: "t", Data: fmt.Appendf(nil, "%q", strings.Repeat("x", events.MaxEventSize))}, "at most 262144 are accepted"},
+		{events.Event{ID: "1", Source: "git", Type: "t", Data: []byte("{")}, "data is not valid JSON"},
+		{events.Event{ID: "1", Source: "git", Type: "t", Data: fmt.Appendf(nil, "%q", strings.Repeat("x", events.MaxEventSize))}, "exceeds the limit of 262144"},
 	} {
 		if err := b.git.Publish(ctx, &c.e); err == nil {
 			t.Errorf("%s: it was published", c.why)
@@ -351,7 +351,7 @@ func TestInvalidEvents_AreRejectedWithReason(t *testing.T) {
 		}
 	}
 	b.assertRejected(t, b.marta, events.VerbPublish, json.RawMessage(`{"hello": "world"}`), events.CodeInvalid, "not a CloudEvent")
-	b.assertRejected(t, b.marta, events.VerbPublish, json.RawMessage(big[:len(big)-3]+strings.Repeat("x", 1000)+`"}}`), events.CodeInvalid, "at most 262144 are accepted")
+	b.assertRejected(t, b.marta, events.VerbPublish, json.RawMessage(big[:len(big)-3]+strings.Repeat("x", 1000)+`"}}`), events.CodeInvalid, "the limit is 262144")
 	b.assertRejected(t, b.login(bus.KindUser, "zoe"), events.VerbPublish, json.RawMessage(`{"specversion":"1.0","id":"1","source":"zoe","type":"t"}`), events.CodeDenied, "event.publish")
 	b.assertStillWorks(t)
 }
@@ -366,10 +366,10 @@ func TestInvalidResults_FailTaskWithReason(t *testing.T) {
 		{"odd", "huge", "result_too_large", "store large values as an artifact"},
 		{"odd", "panics", "worker_panic", "panicked"},
 		{"script", "says-nothing", "exit_3", "the disk is on fire"},
-		{"script", "prints-rubbish", "bad_result", "standard output is not one JSON object"},
+		{"script", "prints-rubbish", "bad_result", "standard output must be a single JSON object"},
 		{"script", "says-why", "no_fuel", "the tank is empty"},
 		{"script", "kills-itself", "killed", "killed"},
-		{"slow", "", events.CodeTimeout, "longer than its timeout"},
+		{"slow", "", events.CodeTimeout, "exceeded its timeout"},
 	} {
 		var v events.RunView
 		inputs := map[string]any{"how": c.how}
@@ -430,7 +430,7 @@ func TestMisbehavingWorkers_CannotAffectRun(t *testing.T) {
 	if a, err := b.request(liar, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil); err == nil || a.Status != events.StatusRefused {
 		t.Errorf("an attempt was granted twice: %+v", a)
 	} else {
-		assertContains(t, err.Error(), "the attempt was granted to local/a")
+		assertContains(t, err.Error(), "the attempt was assigned to local/a")
 	}
 	var hb events.Answer
 	hb, err := b.request(liar, events.VerbAttemptHeartbeat, events.HeartbeatRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
@@ -520,7 +520,7 @@ func TestForgedTasks_AreNotExecuted(t *testing.T) {
 	b.assertStillWorks(t)
 	eventually(t, "the worker refuses both forged tasks", func() (bool, error) {
 		log := w.log.String()
-		return strings.Contains(log, "the message carries no signature of the engine") && strings.Contains(log, "signed with a key that this credential does not have"), errNotYet
+		return strings.Contains(log, "the message has no engine signature") && strings.Contains(log, "signed with a key that this credential does not have"), errNotYet
 	})
 	b.assertStillWorks(t)
 	all, err := readLedger(plan.Ledger)
@@ -588,14 +588,14 @@ func TestInvalidVotes_AreRejectedAndRecorded(t *testing.T) {
 	}
 	b.assertRejected(t, zoe, events.VerbDecide, decide(first, content), events.CodeDenied, "zoe may not approve runs of guarded")
 	b.assertRejected(t, b.login(bus.KindUser, "stranger"), events.VerbDecide, decide(first, content), events.CodeDenied, "stranger may not approve")
-	b.assertRejected(t, b.marta, events.VerbDecide, decide(first, ""), events.CodeInvalid, "must name its content")
-	b.assertRejected(t, b.marta, events.VerbDecide, decide(first, "sha256:00"), events.CodeConflict, "the content has changed since you looked")
+	b.assertRejected(t, b.marta, events.VerbDecide, decide(first, ""), events.CodeInvalid, "must include the content digest")
+	b.assertRejected(t, b.marta, events.VerbDecide, decide(first, "sha256:00"), events.CodeConflict, "modified after you viewed it")
 	late := decide(first, content)
 	late.NotAfter = time.Now().Add(-time.Minute)
-	b.assertRejected(t, b.marta, events.VerbDecide, late, events.CodeConflict, "came too late")
+	b.assertRejected(t, b.marta, events.VerbDecide, late, events.CodeConflict, "arrived too late")
 	elsewhere := decide(first, content)
 	elsewhere.State = "done"
-	b.assertRejected(t, b.marta, events.VerbDecide, elsewhere, events.CodeConflict, "at ask, not at done")
+	b.assertRejected(t, b.marta, events.VerbDecide, elsewhere, events.CodeConflict, "in state ask, not done")
 	maybe := decide(first, content)
 	maybe.Decision = "maybe"
 	b.assertRejected(t, b.marta, events.VerbDecide, maybe, events.CodeInvalid, "Decision")
@@ -605,18 +605,18 @@ func TestInvalidVotes_AreRejectedAndRecorded(t *testing.T) {
 	if a, err := b.request(b.marta, events.VerbDecide, yes, nil); err != nil || a.Status != events.StatusAlready {
 		t.Errorf("the same decision once more was %s (%v), want already", a.Status, err)
 	}
-	b.assertRejected(t, b.marta, events.VerbDecide, decide(first, content), events.CodeConflict, "a person counts once")
+	b.assertRejected(t, b.marta, events.VerbDecide, decide(first, content), events.CodeConflict, "each user counts only once")
 	if v := b.getRun(first); v.Status != "waiting" {
 		t.Fatalf("one person has filled two seats: the run is %s", v.Status)
 	}
 	second := run("2")
-	b.assertRejected(t, b.li, events.VerbDecide, decide(second, content), events.CodeConflict, "the content has changed since you looked")
+	b.assertRejected(t, b.li, events.VerbDecide, decide(second, content), events.CodeConflict, "modified after you viewed it")
 	b.mustRequest(b.li, events.VerbDecide, decide(first, content), nil)
 	if v := b.waitDone(first); v.Outcome != events.Succeeded {
 		t.Errorf("the run ended %s", v.Outcome)
 	}
-	b.assertRejected(t, b.li, events.VerbDecide, decide(first, content), events.CodeConflict, "the run has ended: succeeded")
-	b.assertRejected(t, b.li, events.VerbCancel, events.CancelRun{ID: "c", Run: first}, events.CodeConflict, "the run has ended")
+	b.assertRejected(t, b.li, events.VerbDecide, decide(first, content), events.CodeConflict, "has already ended (it succeeded)")
+	b.assertRejected(t, b.li, events.VerbCancel, events.CancelRun{ID: "c", Run: first}, events.CodeConflict, "has already ended")
 	b.assertRejected(t, zoe, events.VerbCancel, events.CancelRun{ID: "c", Run: second}, events.CodeDenied, "zoe may not cancel")
 
 	// The user who started a run cannot approve it.
@@ -631,7 +631,7 @@ func TestInvalidVotes_AreRejectedAndRecorded(t *testing.T) {
 	if v := b.waitDone(brief.ID); v.Outcome != events.Expired {
 		t.Errorf("an approval that nobody gave: the run ended %s", v.Outcome)
 	}
-	b.assertRejected(t, b.li, events.VerbDecide, decide(brief.ID, shown), events.CodeConflict, "the run has ended: expired")
+	b.assertRejected(t, b.li, events.VerbDecide, decide(brief.ID, shown), events.CodeConflict, "has already ended (it expired)")
 
 	refusals := 0
 	for _, r := range b.verifyRun(first) {
@@ -713,7 +713,7 @@ spec:
 		}
 	}
 	b.assertRejected(t, b.marta, events.VerbApply, events.Apply{ID: "x", Files: []events.SourceFile{{Name: "a.yaml", Content: wf("mine", "true")}}},
-		events.CodeDenied, "marta may not do this: no permission gives marta definitions.apply")
+		events.CodeDenied, "permission denied for marta: no permission gives marta definitions.apply")
 
 	// The watched directory behaves the same: the invalid file is reported, and the rest
 	// is applied.
@@ -735,7 +735,7 @@ func TestServer_RejectsDataDirectoryInUse(t *testing.T) {
 	if err == nil {
 		t.Fatal("a second server runs on the same data directory")
 	}
-	assertContains(t, err.Error(), "in use by another penstock server", "process "+strconv.Itoa(os.Getpid()), "another directory")
+	assertContains(t, err.Error(), "in use by another penstock server", "process "+strconv.Itoa(os.Getpid()), "a different directory")
 	b.assertStillWorks(t)
 }
 
@@ -767,7 +767,7 @@ func TestWaitingRuns_SurviveRestartAndDefinitionChange(t *testing.T) {
 	changed = changed[:i] + strings.Replace(changed[i:], "onFail: broken", "onFail: done", 1)
 	before := c.workflowDigest("hold")
 	requireNoError(t, os.WriteFile(filepath.Join(s.config.Workflows, "all.yaml"), []byte(rolesYAML+taskKindsYAML+changed), 0o600))
-	eventually(t, "the definitions in force are the new ones", func() (bool, error) { return c.workflowDigest("hold") != before, nil })
+	eventually(t, "the new definitions are active", func() (bool, error) { return c.workflowDigest("hold") != before, nil })
 	requireNoError(t, s.proc.stop(t))
 	s.start()
 	if again := c.waitForApprovalRequest(v.ID); again != content {

@@ -30,21 +30,21 @@ type corruption struct {
 }
 
 var corruptions = []corruption{
-	{"a bit of the record", events.StreamLog, flipRandomBit, false},
-	{"a bit of the last record of a run", events.StreamLog, flipBitInLastRecord, true},
-	{"a bit of a sequence", events.StreamLog, flipBitInSequence, true},
-	{"the end of the record", events.StreamLog, truncateRandomly, true},
-	{"a bit of the index", events.StreamLog, func(t testing.TB, random *rand.Rand, messages string) {
+	{"bit flip in the log", events.StreamLog, flipRandomBit, false},
+	{"bit flip in the last record of a run", events.StreamLog, flipBitInLastRecord, true},
+	{"bit flip in a sequence number", events.StreamLog, flipBitInSequence, true},
+	{"truncated log", events.StreamLog, truncateRandomly, true},
+	{"bit flip in the index", events.StreamLog, func(t testing.TB, random *rand.Rand, messages string) {
 		flipRandomBit(t, random, indexFilePath(messages))
 	}, false},
-	{"the end of the index", events.StreamLog, func(t testing.TB, random *rand.Rand, messages string) {
+	{"truncated index", events.StreamLog, func(t testing.TB, random *rand.Rand, messages string) {
 		truncateRandomly(t, random, indexFilePath(messages))
 	}, false},
-	{"the index", events.StreamLog, func(t testing.TB, _ *rand.Rand, messages string) {
+	{"missing index", events.StreamLog, func(t testing.TB, _ *rand.Rand, messages string) {
 		requireNoError(t, os.Remove(indexFilePath(messages)))
 	}, false},
-	{"a bit of the checkpoints", events.StreamCkpt, flipRandomBit, false},
-	{"the end of the checkpoints", events.StreamCkpt, truncateRandomly, false},
+	{"bit flip in the checkpoints", events.StreamCkpt, flipRandomBit, false},
+	{"truncated checkpoints", events.StreamCkpt, truncateRandomly, false},
 }
 
 // The test flips bits in the store's files and truncates them while the server is
@@ -215,7 +215,7 @@ func (x *damagedStore) checkRecovery(stopped map[int]string) {
 		// The request may time out. Its retry then fails, because nothing is left to
 		// confirm.
 		_, asked := x.request(x.admin, events.VerbNewEpoch, events.NewEpoch{Partition: &vp, Reason: "the disk was replaced", Confirm: true}, nil)
-		eventually(x.t, fmt.Sprintf("partition %d goes on", vp), func() (bool, error) {
+		eventually(x.t, fmt.Sprintf("partition %d resumes", vp), func() (bool, error) {
 			var still events.Epochs
 			_, err := x.request(x.admin, events.VerbNewEpoch, events.NewEpoch{}, &still)
 			return err == nil && !slices.ContainsFunc(still.Epochs, func(e events.Epoch) bool { return e.Partition == vp }), cmp.Or(err, asked)
@@ -243,7 +243,7 @@ func (x *damagedStore) checkRecovery(stopped map[int]string) {
 	}
 	for vp := range stopped {
 		if !noted[vp] {
-			x.t.Errorf("the audit log does not tell that partition %d goes on", vp)
+			x.t.Errorf("the audit log does not tell that partition %d resumes", vp)
 		}
 	}
 	x.completeNewRun("afterwards")

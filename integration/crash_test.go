@@ -159,7 +159,7 @@ spec:
 	spawn(t, "worker", plan)
 	c.waitForApprovalRequest(view.ID)
 	v := c.getRun(view.ID)
-	if got := v.Path[0]; got.Outcome != events.Inconclusive || got.Error.Code != events.CodeWorkerLost || !strings.Contains(got.Error.Message, "has not reported for 1s") {
+	if got := v.Path[0]; got.Outcome != events.Inconclusive || got.Error.Code != events.CodeWorkerLost || !strings.Contains(got.Error.Message, "has not sent a heartbeat for 1s") {
 		t.Errorf("launch ended %s: %+v", got.Outcome, got.Error)
 	}
 	assertRanOnce(t, plan.Ledger, view.ID, "launch")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -55,11 +56,11 @@ func TestFullDisk_RejectsWritesAndRecovers(t *testing.T) {
 	if refusal.Code != events.CodeFull {
 		t.Errorf("the code is %q", refusal.Code)
 	}
-	assertContains(t, refusal.Error(), "nothing was stored", "is nearly full", "MiB are free", "make space")
+	assertContains(t, refusal.Error(), "nothing was stored", "is nearly full", "MiB free", "free up space")
 	b := &badInputFixture{client: c}
 	b.assertRejected(t, c.li, events.VerbStart, events.StartRun{ID: "x", Workflow: "hold"}, events.CodeFull, "nothing was stored", "is nearly full")
 	b.assertRejected(t, c.admin, events.VerbApply, events.Apply{ID: "x", Files: []events.SourceFile{{Name: "x.yaml",
-		Content: "apiVersion: penstock/v1\nkind: TaskKind\nmetadata: {name: new}\nspec: {runs: once}\n"}}}, events.CodeFull, "in force still are", "is nearly full")
+		Content: "apiVersion: penstock/v1\nkind: TaskKind\nmetadata: {name: new}\nspec: {runs: once}\n"}}}, events.CodeFull, "the active definitions were not changed", "is nearly full")
 	b.assertRejected(t, c.marta, events.VerbPublish, events.Event{ID: "x", Source: "marta", Type: "com.example.change.merged"}, events.CodeFull, "was not stored")
 	err := c.git.Publish(t.Context(), &events.Event{ID: "y", Source: "git", Type: "com.example.change.merged"})
 	if err == nil {
@@ -79,7 +80,9 @@ func TestFullDisk_RejectsWritesAndRecovers(t *testing.T) {
 	c.verifyRun(run)
 	var why events.WhyView
 	c.mustRequest(c.admin, events.VerbWhy, events.GetRun{Run: waits}, &why)
-	assertContains(t, why.Short, "2 more releaser")
+	if len(why.Waiting) != 1 || !slices.Equal(why.Waiting[0].Seats, []events.SeatView{{Role: "releaser", Count: 2}}) {
+		t.Errorf("the run is waiting for %+v, want 2 approvals from releaser", why.Waiting)
+	}
 	var page events.EventPage
 	c.mustRequest(c.admin, events.VerbEvents, events.ReadEvents{Run: run}, &page)
 	if len(page.Events) == 0 {
@@ -179,7 +182,7 @@ spec:
 	if refusal.Code != events.CodeFull {
 		t.Errorf("the code is %q: %v", refusal.Code, refusal)
 	}
-	assertContains(t, refusal.Error(), "nothing was stored", "the store has reached its limit", "--max-store")
+	assertContains(t, refusal.Error(), "nothing was stored", "the store has reached its size limit", "--max-store")
 	for _, r := range started {
 		c.verifyRun(r)
 	}

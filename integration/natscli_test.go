@@ -223,7 +223,7 @@ func TestBotsPage_ShellBotApprovesAndReportsErrors(t *testing.T) {
 	var said []string
 	d.publishUntil(d.startScript(docsSnippet(t, "bots.md", "sh bot", 0)), func(line string) bool {
 		said = append(said, line)
-		return strings.HasSuffix(line, "succeeded in state done")
+		return strings.HasSuffix(line, ": Succeeded")
 	})
 	if !slices.Contains(said, "applied") {
 		t.Errorf("the bot says %q", said)
@@ -235,7 +235,7 @@ func TestBotsPage_ShellBotApprovesAndReportsErrors(t *testing.T) {
 	requireNoError(t, err)
 	request := fmt.Sprintf(`{"id":"late","run":%q,"decision":"approved","content":"sha256:00"}`, list.Runs[0].ID)
 	out := d.runScript("nats --context ./ana.json request --raw penstock.api.u.ana.run.decide '" + request + "'")
-	if !strings.Contains(out, "the run has ended: succeeded") || !strings.Contains(out, `"code":"conflict"`) {
+	if !strings.Contains(out, "has already ended (it succeeded)") || !strings.Contains(out, `"code":"conflict"`) {
 		t.Errorf("a decision on a finished run: %s", out)
 	}
 	d.assertEventsDocumented()

@@ -75,7 +75,7 @@ func main() {
 	if !errors.Is(err, context.Canceled) {
 		log.Fatal(err)
 	}
-	if len(os.Args) > 1 { // only compiled: it follows for ever
+	if len(os.Args) > 1 { // only compiled: it follows forever
 		log.Fatal(follow(ctx, ana, 0, nil))
 	}
 }
@@ -104,10 +104,10 @@ func TestBotsPage_GoCodePublishesFollowsAndApproves(t *testing.T) {
 	}
 	at := 0
 	for _, want := range []string{
-		"approve waits for approval: 1 more release-manager\n",
-		"this does not count: ana may not approve runs of checkout",
+		": Waiting for release-manager to approve\n",
+		": ana may not approve runs of checkout",
 		"approved, record ",
-		"succeeded in state done\n",
+		": Succeeded\n",
 	} {
 		i := strings.Index(string(out)[at:], want)
 		if i < 0 {

@@ -152,7 +152,7 @@ func TestSecretInput_DoesNotLeak(t *testing.T) {
 			go func() { ended <- w.Run(ctx) }()
 
 			_, err = p.request(p.li, events.VerbStart, events.StartRun{ID: "none", Workflow: "secretive", Inputs: map[string]any{"name": "x"}}, nil)
-			assertContains(t, fmt.Sprint(err), "needs secret inputs: token")
+			assertContains(t, fmt.Sprint(err), "requires secret inputs: token")
 			_, err = p.request(p.li, events.VerbStart, events.StartRun{ID: "bad", Workflow: "secretive", Inputs: map[string]any{"name": "x", "token": "not " + c.value}}, nil)
 			assertContains(t, fmt.Sprint(err), "does not match the pattern")
 			c.assertNotIn("the refusal", []byte(err.Error()))
@@ -176,7 +176,7 @@ func TestSecretInput_DoesNotLeak(t *testing.T) {
 
 			// A retry needs the secret again if a remaining state uses it.
 			_, err = p.request(p.li, events.VerbRetry, events.RetryRun{ID: "again", Run: run.ID, From: "last"}, nil)
-			assertContains(t, fmt.Sprint(err), "gone when a run has ended", "token")
+			assertContains(t, fmt.Sprint(err), "deleted when a run ends", "token")
 			p.mustRequest(p.li, events.VerbRetry, events.RetryRun{ID: "again", Run: run.ID, From: "last", Secrets: map[string]string{"token": c.value}}, nil)
 			p.waitDone(run.ID)
 

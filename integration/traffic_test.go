@@ -23,7 +23,7 @@ func TestDeploy_NoFailedRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, r := range report.Results {
-		if r.ID != "B9" || r.Value != 0 || !r.Met || !strings.Contains(r.Note, "changes of the version") {
+		if r.ID != "B9" || r.Value != 0 || !r.Met || !strings.Contains(r.Note, "version changes") {
 			t.Errorf("%+v", r)
 		}
 	}

@@ -205,7 +205,7 @@ func TestTake_InvalidRecordStopsPartition(t *testing.T) {
 		change func(fields map[string]any)
 		why    string
 	}{
-		"of a newer form":            {func(f map[string]any) { f["f"] = record.FormatVersion + 1 }, "run the newer version"},
+		"of a newer form":            {func(f map[string]any) { f["f"] = record.FormatVersion + 1 }, "upgrade Penstock"},
 		"of an unknown aggregate":    {func(f map[string]any) { f["agg"] = "novel" }, ""},
 		"of another run":             {func(f map[string]any) { f["id"] = "r9" }, "the record belongs to run r9"},
 		"with a hole before it":      {func(f map[string]any) { f["v"] = 9 }, "version 9 does not follow the previous record, version 1"},

@@ -145,7 +145,7 @@ func TestClock_SkewFromServerIsNotTrusted(t *testing.T) {
 		if got := elapsedSince(c, right); got != time.Minute || c.wallTime() != right+60_000 {
 			t.Errorf("%v: time is %v, and %v on the wall", by, got, time.Duration(c.wallTime()-right)*time.Millisecond)
 		}
-		if why := c.reason(); !strings.Contains(why, "72h0m0s "+map[bool]string{true: "ahead of", false: "behind"}[by > 0]) || !strings.Contains(why, "NATS server") {
+		if why := c.reason(); !strings.Contains(why, "3d "+map[bool]string{true: "ahead of", false: "behind"}[by > 0]) || !strings.Contains(why, "NATS server") {
 			t.Errorf("%v: %q", by, why)
 		}
 		x.stepWall(-by)

@@ -126,7 +126,7 @@ func TestNewEpoch_RejectsNewerFormat(t *testing.T) {
 				t.Error("a loss is recorded")
 				return nil
 			})
-			if err == nil || !strings.Contains(err.Error(), "run the newer version") {
+			if err == nil || !strings.Contains(err.Error(), "upgrade Penstock") {
 				t.Errorf("%v", err)
 			}
 			if s := b.Stopped(); len(s) != 1 {

@@ -476,7 +476,7 @@ func TestNewerRecordFormatStopsOnlyItsPartition(t *testing.T) {
 	appendFutureFormat(t, m, "r1")
 	again := startOwner(t, m, "e2")
 	a := again.Do(t.Context(), record.Run, "r1", record.Input{ID: "c", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{}})
-	if a.Status == events.StatusApplied || !strings.Contains(a.Reason, "run the newer version") {
+	if a.Status == events.StatusApplied || !strings.Contains(a.Reason, "upgrade Penstock") {
 		t.Errorf("the stopped partition answers %+v", a)
 	}
 	b := again.Do(t.Context(), record.Run, "r2", record.Input{ID: "c", Kind: record.InCancel, By: "admin", Admin: true, Cancel: &events.CancelRun{}})

@@ -127,7 +127,7 @@ func TestMirror_WithRealEngine(t *testing.T) {
 	}
 	back()
 	got := slices.DeleteFunc(f.waitForLine(t, "changes [**release 1f2e**](http://"), func(shown string) bool { return strings.HasPrefix(shown, "penstock/probe ") })
-	want := []string{"penstock/release success: succeeded in state done", "deployment 10 to production success https://shop.example"}
+	want := []string{"penstock/release success: Succeeded", "deployment 10 to production success https://shop.example"}
 	if len(got) != 3 || !slices.Equal(got[:2], want) || !strings.Contains(got[2], "Live in [**production**](https://shop.example) since ") {
 		t.Errorf("after the outage it shows %q", got)
 	}

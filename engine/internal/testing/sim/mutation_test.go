@@ -314,7 +314,7 @@ type rejectionTrustingJournal struct{ journal.Journal }
 
 func (b rejectionTrustingJournal) Append(vp int, subject string, data []byte, done func(uint64, error)) {
 	b.Journal.Append(vp, subject, data, func(seq uint64, err error) {
-		if err != nil && strings.Contains(err.Error(), "the server refuses") {
+		if err != nil && strings.Contains(err.Error(), "the server rejected the write") {
 			err = journal.ErrUnavailable
 		}
 		done(seq, err)
