@@ -50,7 +50,7 @@ func (p *promptWatcher) Write(b []byte) (int, error) {
 
 func TestPrompt_CtrlCSendsNothing(t *testing.T) {
 	f := newFakeWithWaitingRun(t)
-	f.stubResults(events.VerbWhy, whyPendingApproval("1 release-manager"))
+	f.stubResults(events.VerbWhy, whyPendingApproval())
 	f.stubResults(events.VerbApply, events.Applied{Definitions: []events.Definition{{Kind: "Workflow", Name: "w", Change: "removed"}}})
 	f.stubResults(events.VerbDecide, nil)
 	t.Chdir(t.TempDir())
@@ -84,7 +84,7 @@ func TestApprove_WithoutRunSelectsPendingRun(t *testing.T) {
 	waits, you := map[string][]string{runID: {"marta"}, "other": {"li"}}, ""
 	f.stubResults(events.VerbList, events.RunList{Next: other.ID}, events.RunList{Runs: []events.RunView{other, waitingRun()}}) // the first page is empty but has a cursor
 	f.handle(events.VerbWhy, func(p json.RawMessage) events.Answer {
-		why := whyPendingApproval("1 release-manager")
+		why := whyPendingApproval()
 		why.You = you
 		for id, can := range waits {
 			if strings.Contains(string(p), id) {

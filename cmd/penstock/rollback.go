@@ -90,11 +90,11 @@ func (a *app) rollBack(ctx context.Context, req events.RollbackEnvironment, o ro
 		summary = append(summary, render.Row{Label: "Hold", Lines: []render.Line{{Text: "only this rollback enters until the hold is lifted"}}})
 	}
 	if o.dryRun {
-		return printResult(a, newRedeployOutput(req.Environment, plan), func(redeployOutput) { printRedeploySummary(a.stdout, plan.Environment, summary) })
+		return printResult(a, newRedeployOutput(req.Environment, plan), func(redeployOutput) { a.printRedeploySummary(a.stdout, plan.Environment, summary) })
 	}
 	confirm := a.interactive && !o.yes
 	if confirm || a.output != "json" { // scripts read stderr as JSON
-		printRedeploySummary(a.stderr, plan.Environment, summary)
+		a.printRedeploySummary(a.stderr, plan.Environment, summary)
 	}
 	if confirm {
 		if err := a.confirm(ctx, "Roll back "+oneLine(plan.Environment), "nothing was rolled back"); err != nil {
@@ -142,7 +142,7 @@ that are still valid are reused. This requires the run.retry permission.`,
 				return err
 			}
 			if a.output != "json" && started.Plan.ID != "" { // the response to a resent request does not list approvals
-				printRedeploySummary(a.stderr, started.Plan.Environment, render.Restart(&started.Plan))
+				a.printRedeploySummary(a.stderr, started.Plan.Environment, render.Restart(&started.Plan))
 			}
 			if err := a.printRedeployment(req.Environment, "restarts", started, answer); err != nil {
 				return err
@@ -157,7 +157,7 @@ that are still valid are reused. This requires the run.retry permission.`,
 
 // printRedeploySummary prints the summary of a rollback or restart, with the values
 // aligned.
-func printRedeploySummary(w io.Writer, environment string, rows []render.Row) {
+func (a *app) printRedeploySummary(w io.Writer, environment string, rows []render.Row) {
 	rows = append([]render.Row{{Label: "Environment", Lines: []render.Line{{Text: environment}}}}, rows...)
 	width := 0
 	for _, row := range rows {

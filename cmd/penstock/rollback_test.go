@@ -137,7 +137,7 @@ func TestGet_SupersededRunShowsReason(t *testing.T) {
 
 func TestApproveShowsWarnings(t *testing.T) {
 	const warning = "This is a downgrade: it removes 3 commits"
-	f, why := newFakeWithWaitingRun(t), whyPendingApproval("1 release-manager")
+	f, why := newFakeWithWaitingRun(t), whyPendingApproval()
 	why.Waiting[0].Warnings = []string{warning}
 	f.stubResults(events.VerbWhy, why)
 	if got := runInteractive(t, "n\n", false, "approve", "k3f9"); !strings.Contains(got.stderr, warning) {
