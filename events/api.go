@@ -63,7 +63,7 @@ const (
 // Error codes of an Answer.
 const (
 	CodeInvalid  = "invalid"   // the request is malformed
-	CodeNotFound = "not_found" // the run, workflow or state does not exist
+	CodeNotFound = "not_found" // an object does not exist; the result is a NotFound
 	CodeConflict = "conflict"  // the resource has finished, was already decided, or has changed since it was shown
 	CodeDenied   = "denied"    // the caller lacks permission
 	CodeFull     = "full"      // the store is full; nothing was stored
@@ -193,9 +193,16 @@ type RunView struct {
 	// are also set in responses to run.why.
 	Decisions []DecisionView `json:"decisions,omitempty"`
 	// Actions are the requests that the caller is allowed to make and that apply to
-	// the run now. They are set only in responses to run.get and run.why.
-	Actions []string   `json:"actions,omitempty"`
-	Source  *RunSource `json:"source,omitempty"` // the commit that the run is for, if known
+	// the run now: approve, reject, requestChanges, delegate, withdraw, escalate,
+	// nameAuthors, retry, breakGlass, pause, resume, cancel or review. This and the
+	// next three fields are also set in responses to run.why.
+	Actions []string `json:"actions,omitempty"`
+	// Denied has the reason for each of retry, breakGlass, pause, resume and cancel that
+	// applies to the run now but that the caller is not allowed to request.
+	Denied      map[string]string `json:"denied,omitempty"`
+	RetryFrom   []string          `json:"retryFrom,omitempty"`   // the visited states that the caller can retry from, most recent first
+	Overridable []string          `json:"overridable,omitempty"` // the environments that the run is waiting to enter and for which the caller can use an emergency override
+	Source      *RunSource        `json:"source,omitempty"`      // the commit that the run is for, if known
 }
 
 // RunSource is the commit that a run is for: the one that it built, or the one named

@@ -1,6 +1,7 @@
 package events
 
 import (
+	"encoding/json"
 	"strconv"
 	"strings"
 )
@@ -20,7 +21,8 @@ type InputError struct {
 	Message string `json:"message"` // the problem, without the name of the input
 }
 
-// InputErrors lists the problems with the inputs of a request to start a run.
+// InputErrors lists the problems with the inputs of a request to start a run. It
+// is the result of a start that was rejected because of them.
 type InputErrors struct {
 	Workflow string       `json:"workflow"`    // name of the workflow
 	Errors   []InputError `json:"inputErrors"` // one entry for each input that has a problem
@@ -36,4 +38,14 @@ func (e *InputErrors) Error() string {
 		problems[i] = "input " + strconv.Quote(p.Input) + separator + p.Message
 	}
 	return "cannot start " + e.Workflow + ": " + strings.Join(problems, "; ")
+}
+
+// InputErrors returns the problems with the inputs of a rejected start or retry. It
+// returns nil for other responses, and if an older server does not list them.
+func (a Answer) InputErrors() *InputErrors {
+	var result InputErrors
+	if a.Code != CodeInvalid || json.Unmarshal(a.Result, &result) != nil || len(result.Errors) == 0 {
+		return nil
+	}
+	return &result
 }

@@ -6,14 +6,21 @@ import (
 	"strings"
 )
 
+// Cause returns the reason for the stop without the prefixes that a checkpoint stores
+// with it. It is the only decoder of that text. The server applies it, so a client
+// needs it only for the responses of an older server.
+func (p StoppedPartition) Cause() string {
+	reason := strings.TrimPrefix(p.Reason, fmt.Sprintf("partition %d: ", p.Partition))
+	return strings.TrimPrefix(reason, "the partition is stopped: ")
+}
+
 // StoppedLines describes the stopped partitions with one line per reason, because
 // after a restore all of them are stopped for the same reason.
 func StoppedLines(list []StoppedPartition) []string {
 	var reasons []string
 	partitions := map[string][]int{}
 	for _, p := range list {
-		reason := strings.TrimPrefix(p.Reason, fmt.Sprintf("partition %d: ", p.Partition))
-		reason = strings.TrimPrefix(reason, "the partition is stopped: ")
+		reason := p.Cause() // an older server sends the stored text
 		if partitions[reason] == nil {
 			reasons = append(reasons, reason)
 		}

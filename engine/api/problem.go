@@ -18,16 +18,18 @@ import (
 // problem is an RFC 9457 error response. Programs should use Code, which is stable;
 // Detail is for humans.
 type problem struct {
-	Type      string              `json:"type" doc:"Always about:blank. Use status and code to identify the problem." example:"about:blank"`
-	Title     string              `json:"title" doc:"The HTTP status text." example:"Conflict"`
-	Status    int                 `json:"status" doc:"The HTTP status." example:"409"`
-	Detail    string              `json:"detail" doc:"A readable description of what happened and what to do." example:"the run has finished"`
-	Code      string              `json:"code" doc:"A stable, machine-readable error code." enum:"invalid,not_found,conflict,denied,full,stopped,internal,busy,unauthenticated" example:"conflict"`
-	RequestID string              `json:"requestId" doc:"The X-Request-Id of the request, which also appears in the server's log." example:"01976b3e-9d1c-7000-8000-4f6a51f0a9c2"`
-	Record    int64               `json:"record,omitempty" doc:"Number of the run's record that contains the rejection, if it was recorded." example:"14"`
-	Errors    []*huma.ErrorDetail `json:"errors,omitempty" doc:"The individual validation errors."`
-	Secrets   []string            `json:"secrets,omitempty" doc:"Missing secret inputs. Send the request again with them." example:"[\"password\"]"`
-	Applied   *events.Applied     `json:"applied,omitempty" doc:"For POST /v1/definitions, the result for each document. Valid documents were applied."`
+	Type        string              `json:"type" doc:"Always about:blank. Use status and code to identify the problem." example:"about:blank"`
+	Title       string              `json:"title" doc:"The HTTP status text." example:"Conflict"`
+	Status      int                 `json:"status" doc:"The HTTP status." example:"409"`
+	Detail      string              `json:"detail" doc:"A readable description of what happened and what to do." example:"the run has finished"`
+	Code        string              `json:"code" doc:"A stable, machine-readable error code." enum:"invalid,not_found,conflict,denied,full,stopped,internal,busy,unauthenticated" example:"conflict"`
+	RequestID   string              `json:"requestId" doc:"The X-Request-Id of the request, which also appears in the server's log." example:"01976b3e-9d1c-7000-8000-4f6a51f0a9c2"`
+	Record      int64               `json:"record,omitempty" doc:"Number of the run's record that contains the rejection, if it was recorded." example:"14"`
+	Errors      []*huma.ErrorDetail `json:"errors,omitempty" doc:"The individual validation errors."`
+	Secrets     []string            `json:"secrets,omitempty" doc:"Missing secret inputs. Send the request again with them." example:"[\"password\"]"`
+	InputErrors []events.InputError `json:"inputErrors,omitempty" doc:"For a rejected start, the problem with each input."`
+	Missing     string              `json:"missing,omitempty" doc:"For not_found, the kind of object that does not exist, such as run, workflow or environment." example:"run"`
+	Applied     *events.Applied     `json:"applied,omitempty" doc:"For POST /v1/definitions, the result for each document. Valid documents were applied."`
 
 	header http.Header // additional response headers
 }
@@ -79,10 +81,10 @@ var errorCodes = map[string]struct {
 	status      int
 	description string
 }{
-	events.CodeInvalid:  {http.StatusUnprocessableEntity, "the request is invalid; `errors` lists each problem. Malformed requests get 400, 405, 413 or 415"},
+	events.CodeInvalid:  {http.StatusUnprocessableEntity, "the request is invalid; `errors` or `inputErrors` lists each problem. Malformed requests get 400, 405, 413 or 415"},
 	codeUnauthenticated: {http.StatusUnauthorized, "the token is missing, unknown, revoked or expired; `detail` says what to do"},
 	events.CodeDenied:   {http.StatusForbidden, "permission denied. If the denial was recorded, `record` has its number"},
-	events.CodeNotFound: {http.StatusNotFound, "the run, workflow or state was not found"},
+	events.CodeNotFound: {http.StatusNotFound, "an object was not found; `missing` has its kind, such as `run`"},
 	events.CodeConflict: {http.StatusConflict, "already finished or decided, or changed since it was shown"},
 	events.CodeInternal: {http.StatusInternalServerError, "the server's log has the error under this `requestId`"},
 	codeBusy:            {http.StatusServiceUnavailable, "nothing was recorded; retry after `Retry-After` with the same key"},
@@ -128,7 +130,10 @@ func (s *server) problemFromAnswer(ctx context.Context, verb string, a events.An
 		s.o.Log.Error("a request failed", "verb", verb, "reason", a.Reason, "request", requestID(ctx))
 		p.Detail = "internal error; see the server's log for request " + requestID(ctx)
 	}
-	p.Record = a.Record
+	p.Record, p.Missing = a.Record, a.Missing()
+	if invalid := a.InputErrors(); invalid != nil {
+		p.InputErrors = invalid.Errors
+	}
 	var needed events.SecretsNeeded
 	if len(a.Result) > 0 && json.Unmarshal(a.Result, &needed) == nil {
 		p.Secrets = needed.Secrets

@@ -31,6 +31,9 @@ type Refusal struct {
 	Code   string // events.CodeInvalid, …
 	Reason string // human-readable
 	Record int64  // version of the record that holds the refusal, 0 when there is none
+
+	Missing string              // for CodeNotFound, the kind of object that does not exist: events.MissingRun, …
+	Inputs  *events.InputErrors // for a rejected start, the problems with its inputs; may be nil
 }
 
 func (r *Refusal) Error() string {
@@ -80,7 +83,8 @@ func (c *Conn) Request(ctx context.Context, verb string, request, result any) (e
 	switch answer.Status {
 	case events.StatusApplied, events.StatusAlready:
 	default:
-		return answer, &Refusal{Status: answer.Status, Code: answer.Code, Reason: answer.Reason, Record: answer.Record}
+		return answer, &Refusal{Status: answer.Status, Code: answer.Code, Reason: answer.Reason, Record: answer.Record,
+			Missing: answer.Missing(), Inputs: answer.InputErrors()}
 	}
 	if result != nil && len(answer.Result) > 0 {
 		if err := decodeResult(answer.Result, result); err != nil {

@@ -41,7 +41,7 @@ func (s *Service) queryAccess(ctx context.Context, who Principal, req events.Ask
 	cat := m.cat
 	credential := slices.ContainsFunc(m.credentials, func(p events.Principal) bool { return p.Name == req.Who })
 	if known, hint := cat.Knows(req.Who); req.Who != "" && !known && !credential && !workflows.IsSource(req.Who) {
-		return nil, requestErrorf(events.CodeNotFound, "%s not found in any credential or role; %s", req.Who, hint)
+		return nil, notFoundErrorf(events.MissingUser, "%s not found in any credential or role; %s", req.Who, hint)
 	}
 	if !hasAction {
 		return &events.Access{Definitions: cat.Digest, Grants: append(m.credentialGrants(req.Who), m.withGrantTimes(cat.GrantsOf(req.Who))...)}, nil

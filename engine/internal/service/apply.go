@@ -205,7 +205,7 @@ func (s *Service) listDefinitions(_ context.Context, who Principal, _ emptyReque
 func (s *Service) readDefinitionSources(ctx context.Context, who Principal, req events.ReadDefinitions) (*events.DefinitionPage, error) {
 	page, err := s.o.Definitions.Read(ctx, req, int(min(1<<20, s.o.Broker.Engine.MaxPayload()/4)))
 	if errors.Is(err, jetstream.ErrKeyNotFound) || errors.Is(err, jetstream.ErrInvalidKey) {
-		return nil, requestErrorf(events.CodeNotFound, "definitions %s not found", cmp.Or(req.Digest, req.Catalog))
+		return nil, notFoundErrorf(events.MissingDefinition, "definitions %s not found", cmp.Or(req.Digest, req.Catalog))
 	}
 	if err != nil || s.o.Definitions.Owner() == "" {
 		return &page, err

@@ -20,7 +20,7 @@ func (s *Service) readArtifact(ctx context.Context, who Principal, req events.Re
 	}
 	part, err := s.artifacts.Part(ctx, req.Digest, req.After)
 	if errors.Is(err, bus.ErrNoArtifact) {
-		return nil, requestErrorf(events.CodeNotFound, "%v", err)
+		return nil, notFoundErrorf(events.MissingArtifact, "%v", err)
 	}
 	if err != nil {
 		return nil, requestErrorf(events.CodeInvalid, "%v", err)

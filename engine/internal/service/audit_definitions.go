@@ -254,7 +254,7 @@ func selectDefinitionVersion(versions []events.DefinitionVersion, req *events.Sh
 	}
 	switch {
 	case found < 0:
-		return 0, requestErrorf(events.CodeNotFound, "no version of %s %s found%s%s", req.Kind, req.Name, prefixIfSet(" with the digest ", req.Digest), formatAtTime(req.At))
+		return 0, notFoundErrorf(events.MissingDefinition, "no version of %s %s found%s%s", req.Kind, req.Name, prefixIfSet(" with the digest ", req.Digest), formatAtTime(req.At))
 	case req.Digest != "" && len(digests) > 1:
 		return 0, requestErrorf(events.CodeInvalid, "%d versions of %s %s start with %s; use more characters of the digest", len(digests), req.Kind, req.Name, req.Digest)
 	}

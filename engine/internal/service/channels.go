@@ -57,11 +57,11 @@ func (s *Service) lookupChannel(name string) (*workflows.Channel, error) {
 	names := slices.Sorted(maps.Keys(all))
 	switch near := workflows.Nearest(name, names); {
 	case near != "":
-		return nil, requestErrorf(events.CodeNotFound, "channel %q not found; did you mean %s?", name, near)
+		return nil, notFoundErrorf(events.MissingChannel, "channel %q not found; did you mean %s?", name, near)
 	case len(names) == 0:
-		return nil, requestErrorf(events.CodeNotFound, "channel %q not found, and no channels are defined; add a document of kind Channel", name)
+		return nil, notFoundErrorf(events.MissingChannel, "channel %q not found, and no channels are defined; add a document of kind Channel", name)
 	}
-	return nil, requestErrorf(events.CodeNotFound, "channel %q not found; the channels are %s", name, strings.Join(names, ", "))
+	return nil, notFoundErrorf(events.MissingChannel, "channel %q not found; the channels are %s", name, strings.Join(names, ", "))
 }
 
 func (s *Service) testChannel(ctx context.Context, who Principal, req events.TestChannel) (*events.RunView, error) {
@@ -88,7 +88,7 @@ func (s *Service) testChannel(ctx context.Context, who Principal, req events.Tes
 			return nil, err
 		}
 	}
-	return s.runDetails(ctx, who, id)
+	return s.runDetails(ctx, who, id, false)
 }
 
 // awaitChatDelivery waits until a chat has received a run's message, or returns why
@@ -127,7 +127,7 @@ func (s *Service) previewChannel(ctx context.Context, who Principal, req events.
 		return nil, err
 	}
 	if templates := slices.Sorted(maps.Keys(ch.Spec.Templates)); req.Template != "" && !slices.Contains(templates, req.Template) {
-		return nil, requestErrorf(events.CodeNotFound, "channel %s has no template %q; its templates: %s", req.Channel, req.Template, cmp.Or(strings.Join(templates, ", "), "none"))
+		return nil, notFoundErrorf(events.MissingTemplate, "channel %s has no template %q; its templates: %s", req.Channel, req.Template, cmp.Or(strings.Join(templates, ", "), "none"))
 	}
 	st, _, d, err := s.loadRun(ctx, line.ID)
 	if err != nil {
@@ -158,5 +158,5 @@ func (s *Service) newestRun(ctx context.Context, who Principal) (string, error) 
 			return run.ID, nil
 		}
 	}
-	return "", requestErrorf(events.CodeNotFound, "no run found to preview the message with; start a run first")
+	return "", notFoundErrorf(events.MissingRun, "no run found to preview the message with; start a run first")
 }

@@ -327,10 +327,10 @@ func (s *Service) connectionView(ctx context.Context, c connect.Connection) even
 func (s *Service) removeConnection(ctx context.Context, who Principal, req events.RemoveConnection) (*events.ConnectionRemoved, error) {
 	c, err := s.o.Connections.Get(req.Name)
 	if err != nil {
-		return nil, requestErrorf(events.CodeNotFound, "%v; list connections with penstock connect list", err)
+		return nil, notFoundErrorf(events.MissingConnection, "%v; list connections with penstock connect list", err)
 	}
 	if req.Repository != "" && !slices.Contains(c.Repositories, req.Repository) {
-		return nil, requestErrorf(events.CodeNotFound, "the server did not create a webhook in %s for connection %s", req.Repository, c.Name)
+		return nil, notFoundErrorf(events.MissingWebhook, "the server did not create a webhook in %s for connection %s", req.Repository, c.Name)
 	}
 	out := events.ConnectionRemoved{Left: s.uninstallWebhooks(ctx, c, req.Repository)}
 	if req.Repository == "" {

@@ -128,7 +128,7 @@ func (s *Service) revokeCredential(ctx context.Context, who Principal, req event
 			"Then: penstock auth admin revoke %s --credential NAME.json", who.Name, who.Name)
 	}
 	if err := s.o.Broker.ForgetPrincipal(req.Kind, req.Name); err != nil {
-		return nil, requestErrorf(events.CodeNotFound, "%v", err)
+		return nil, notFoundErrorf(events.MissingCredential, "%v", err)
 	}
 	disconnect := func() {
 		if err := s.o.Broker.Disconnect(req.Kind, req.Name); err != nil {

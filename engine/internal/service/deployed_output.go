@@ -28,7 +28,7 @@ func (s *Service) readApplicationOutput(ctx context.Context, who Principal, req 
 	case e == nil && s.o.Definitions.Current().Environments[req.Environment] == nil:
 		return nil, s.environmentNotFound(req.Environment)
 	case e == nil || e.Deployed == nil || e.Deployed.Artifact == "":
-		return nil, requestErrorf(events.CodeNotFound, "nothing is deployed in %s", s.displayName(req.Environment))
+		return nil, notFoundErrorf(events.MissingDeployment, "nothing is deployed in %s", s.displayName(req.Environment))
 	}
 	line, _ := s.o.Index.Run(e.Deployed.Run)
 	if !s.runReadFilter(who)(line.Workflow) {
@@ -37,12 +37,12 @@ func (s *Service) readApplicationOutput(ctx context.Context, who Principal, req 
 	if d := s.o.Definitions.Current().Environments[req.Environment]; d != nil {
 		for kind := range d.Spec.Target {
 			if why, hint := targets.Output(kind); why != "" {
-				return nil, requestErrorf(events.CodeNotFound, "%s; %s", why, hint)
+				return nil, notFoundErrorf(events.MissingDeployment, "%s; %s", why, hint)
 			}
 		}
 	}
 	workers := s.workers.observersOf(req.Environment)
-	unseen := requestErrorf(events.CodeNotFound, "no live worker can see what is running in %s; this requires a local or docker target and a worker on the same host", s.displayName(req.Environment))
+	unseen := notFoundErrorf(events.MissingWorker, "no live worker can see what is running in %s; this requires a local or docker target and a worker on the same host", s.displayName(req.Environment))
 	if len(workers) == 0 {
 		return nil, unseen
 	}

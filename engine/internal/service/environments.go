@@ -48,6 +48,9 @@ func (s *Service) describeEnvironment(name string) events.EnvironmentView {
 	v := environmentView(name, e)
 	d := s.admissionStatus(name, e)
 	v.Open, v.Closed, v.Until = d.Open, d.Reason, optionalTime(d.Until)
+	if !d.Open {
+		v.Closure = &d.Closure
+	}
 	v.Name, v.Undefined = s.displayName(name), s.o.Definitions.Current().Environments[name] == nil
 	if def := s.o.Definitions.Current().Environments[name]; def != nil {
 		v.Description, v.Labels = def.Metadata.Description, def.Metadata.Labels
@@ -208,17 +211,17 @@ func (s *Service) checkEnvironmentExists(environment string) error {
 }
 
 func (s *Service) environmentNotFound(name string) error {
-	return notFoundError("environment", name, s.o.Definitions.Current().Environments)
+	return unknownNameError(events.MissingEnvironment, name, s.o.Definitions.Current().Environments)
 }
 
-// notFoundError returns the error for an undefined name, and suggests the closest
+// unknownNameError returns the error for an undefined name, and suggests the closest
 // defined one.
-func notFoundError[T any](kind, name string, defined map[string]T) error {
+func unknownNameError[T any](kind, name string, defined map[string]T) error {
 	near := workflows.Nearest(name, slices.Sorted(maps.Keys(defined)))
 	if near != "" {
 		near = "; did you mean " + near + "?"
 	}
-	return requestErrorf(events.CodeNotFound, "%s %q not found%s", kind, name, near)
+	return notFoundErrorf(kind, "%s %q not found%s", kind, name, near)
 }
 
 // checkScopedPermission enforces the stricter permissions of an installation with an

@@ -77,7 +77,7 @@ func (s *Service) Epochs(ctx context.Context, by string, req events.NewEpoch) ([
 // inspectOrResumePartition reports what a partition has lost and, if the request
 // confirms it, resumes the partition. The loss is written to the audit log first.
 func (s *Service) inspectOrResumePartition(ctx context.Context, by string, partitionID int, stopErr error, req events.NewEpoch) (events.Epoch, error) {
-	e := events.Epoch{Partition: partitionID, Stopped: stopErr.Error()}
+	e := events.Epoch{Partition: partitionID, Stopped: events.StoppedPartition{Partition: partitionID, Reason: stopErr.Error()}.Cause()}
 	v := &audit.Verifier{Log: s.o.Journal, Store: s.o.Audit, Definitions: s.o.Definitions}
 	report, err := v.Partition(ctx, partitionID, time.Time{})
 	if err != nil {

@@ -87,7 +87,7 @@ func (s *Service) checkFlagAndEnvironment(flag, environment string) error {
 	cat := s.o.Definitions.Current()
 	switch {
 	case cat.Flags[flag] == nil:
-		return notFoundError("flag", flag, cat.Flags)
+		return unknownNameError(events.MissingFlag, flag, cat.Flags)
 	case cat.Environments[environment] == nil:
 		return s.environmentNotFound(environment)
 	}

@@ -84,7 +84,7 @@ func (s *Service) resolveDigest(artifact string) (string, error) {
 	}
 	switch digests := slices.Collect(maps.Keys(matches)); len(digests) {
 	case 0:
-		return "", requestErrorf(events.CodeNotFound, "no recently deployed or marked artifact starts with %s; use the full digest", prefix)
+		return "", notFoundErrorf(events.MissingArtifact, "no recently deployed or marked artifact starts with %s; use the full digest", prefix)
 	case 1:
 		return digests[0], nil
 	}

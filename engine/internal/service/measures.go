@@ -65,7 +65,7 @@ func (s *Service) newMeasuresQuery(req events.ReadMeasures) (q measures.Query, e
 		return q, s.environmentNotFound(req.Environment)
 	}
 	if !service {
-		return q, requestErrorf(events.CodeNotFound, "no environment has the label service: %s", cmp.Or(req.Service, `""`))
+		return q, notFoundErrorf(events.MissingService, "no environment has the label service: %s", cmp.Or(req.Service, `""`))
 	}
 	return q, nil
 }

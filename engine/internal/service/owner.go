@@ -71,7 +71,7 @@ func (s *Service) resolveSource(ctx context.Context, name string) (string, error
 		}
 	}
 	slices.Sort(known)
-	return "", requestErrorf(events.CodeNotFound, "source %q not found; the owner must be one of: %s", name, strings.Join(slices.Compact(known), ", "))
+	return "", notFoundErrorf(events.MissingSource, "source %q not found; the owner must be one of: %s", name, strings.Join(slices.Compact(known), ", "))
 }
 
 // TakeOver makes a watched source the owner of the installation, if may still

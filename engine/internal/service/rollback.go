@@ -88,7 +88,7 @@ func (s *Service) repeatRedeployment(ctx context.Context, who Principal, st *run
 	if err != nil {
 		return nil, err
 	}
-	view, err := s.runDetails(ctx, who, st.ID)
+	view, err := s.runDetails(ctx, who, st.ID, false)
 	if err != nil {
 		return nil, err
 	}
@@ -221,13 +221,13 @@ func (s *Service) selectVersion(ctx context.Context, who Principal, kind, name, 
 	case errors.Is(err, env.ErrAmbiguous):
 		return nil, requestErrorf(events.CodeInvalid, "several runs or deployments in %s start with %q; use more characters of the ID", called, to)
 	case err != nil && to != "":
-		return nil, requestErrorf(events.CodeNotFound, "no completed deployment to %s matches %q; penstock history %s lists them", called, to, called)
+		return nil, notFoundErrorf(events.MissingDeployment, "no completed deployment to %s matches %q; penstock history %s lists them", called, to, called)
 	case err != nil && (kind == events.KindRestart || r.selection.Current == nil):
-		return nil, requestErrorf(events.CodeNotFound, "nothing has been deployed to %s yet", called)
+		return nil, notFoundErrorf(events.MissingDeployment, "nothing has been deployed to %s yet", called)
 	case err != nil && r.selection.Current.Status == events.DeploymentInProgress:
-		return nil, requestErrorf(events.CodeNotFound, "%s has no earlier version to roll back to; to stop the deployment that is in progress, use penstock cancel %s", called, r.selection.Current.Run)
+		return nil, notFoundErrorf(events.MissingDeployment, "%s has no earlier version to roll back to; to stop the deployment that is in progress, use penstock cancel %s", called, r.selection.Current.Run)
 	case err != nil:
-		return nil, requestErrorf(events.CodeNotFound, "%s has no earlier version to roll back to, apart from any that were rolled back or marked as bad; deploy a fix, or choose a version from penstock history %s with --to", called, called)
+		return nil, notFoundErrorf(events.MissingDeployment, "%s has no earlier version to roll back to, apart from any that were rolled back or marked as bad; deploy a fix, or choose a version from penstock history %s with --to", called, called)
 	}
 	return r, nil
 }

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"time"
 
@@ -20,7 +21,8 @@ const maxDecisionValidity = 15 * time.Minute
 func (s *Service) createRun(ctx context.Context, who Principal, req events.StartRun) (*events.RunView, error) {
 	inputs, _ := workflows.Normal(req.Inputs).(map[string]any)
 	start := record.Start{Run: record.Derive("start", who.Kind, who.Name, req.ID, req.Workflow), Workflow: req.Workflow, Inputs: inputs, Text: true}
-	if wf := s.o.Definitions.Current().Workflows[req.Workflow]; wf != nil {
+	wf := s.o.Definitions.Current().Workflows[req.Workflow]
+	if wf != nil {
 		if missing := run.MissingSecrets(wf, inputs); len(missing) > 0 {
 			return nil, missingSecretsError("workflow "+req.Workflow+" requires secret inputs", missing)
 		}
@@ -30,7 +32,15 @@ func (s *Service) createRun(ctx context.Context, who Principal, req events.Start
 		}
 		start.Inputs = hidden
 	}
-	return s.startRun(ctx, who, req.ID, start)
+	view, err := s.startRun(ctx, who, req.ID, start)
+	// The core's response has only a sentence, so read the inputs again for the details.
+	if rejected, ok := errors.AsType[*answerError](err); ok && rejected.Code() == events.CodeInvalid && wf != nil {
+		_, readErr := run.ReadInputs(wf, start.Inputs, start.Text)
+		if invalid, ok := errors.AsType[*events.InputErrors](readErr); ok {
+			rejected.answer = withResult(rejected.answer, *invalid)
+		}
+	}
+	return view, err
 }
 
 // startRun starts a run and returns its current view.
@@ -39,7 +49,7 @@ func (s *Service) startRun(ctx context.Context, who Principal, key string, start
 	if err := errorUnlessApplied(a); err != nil {
 		return nil, err
 	}
-	return s.runDetails(ctx, who, start.Run)
+	return s.runDetails(ctx, who, start.Run, false)
 }
 
 func (s *Service) getRun(ctx context.Context, who Principal, req events.GetRun) (*events.RunView, error) {
@@ -47,7 +57,7 @@ func (s *Service) getRun(ctx context.Context, who Principal, req events.GetRun) 
 	if err != nil {
 		return nil, err
 	}
-	return s.runDetails(ctx, who, line.ID)
+	return s.runDetails(ctx, who, line.ID, !line.Archived)
 }
 
 // loadReadableRun finds a run that the principal may read, and returns its state,
@@ -73,7 +83,7 @@ func (s *Service) loadRun(ctx context.Context, id string) (*run.State, int64, ru
 		}
 	}
 	if st == nil {
-		return nil, 0, run.Definitions{}, requestErrorf(events.CodeNotFound, "run %s not found", id)
+		return nil, 0, run.Definitions{}, notFoundErrorf(events.MissingRun, "run %s not found", id)
 	}
 	d, err := s.Definitions(st.Catalog, s.o.Definitions.Current().Digest, st.Workflow)
 	return st, v, d.For(st), err
@@ -84,12 +94,13 @@ func (s *Service) Definitions(started, active, workflow string) (run.Definitions
 	return audit.Lookup(s.o.Definitions)(started, active, workflow)
 }
 
-func (s *Service) runDetails(ctx context.Context, who Principal, id string) (*events.RunView, error) {
-	st, v, d, err := s.loadRun(ctx, id)
+func (s *Service) runDetails(ctx context.Context, who Principal, id string, withActions bool) (*events.RunView, error) {
+	stored, v, d, err := s.loadRun(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	if st, err = s.withFullResults(ctx, st); err != nil {
+	st, err := s.withFullResults(ctx, stored)
+	if err != nil {
 		return nil, err
 	}
 	view := run.Details(d, st, v, s.o.Owner.Now())
@@ -101,6 +112,9 @@ func (s *Service) runDetails(ctx context.Context, who Principal, id string) (*ev
 	s.completeWaitReasons(ctx, s.lazyTaskKeys(ctx), d, st, view.Waiting)
 	s.fillRunSummary(who, d, st, &view, view.Waiting)
 	addUpcomingStates(d.Workflow, st, &view)
+	if withActions {
+		s.addActions(ctx, who, d, stored, v, &view, view.Waiting)
+	}
 	return &view, nil
 }
 
@@ -169,7 +183,7 @@ func (s *Service) resolveRun(ctx context.Context, prefix string) (index.Line, er
 // another engine has just started it, or it finished so long ago that only the audit
 // log has it.
 func (s *Service) findUnindexedRun(ctx context.Context, id string) (index.Line, error) {
-	notFound := requestErrorf(events.CodeNotFound, "run %q not found", id)
+	notFound := notFoundErrorf(events.MissingRun, "run %q not found", id)
 	if !record.IsDerived(id) {
 		return index.Line{}, notFound
 	}

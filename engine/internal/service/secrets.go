@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -24,14 +26,13 @@ const (
 // maskSecretInputs replaces the secret inputs of a run with masks. It stores their
 // values only if the principal may do the action.
 func (s *Service) maskSecretInputs(ctx context.Context, who Principal, action, id string, wf *workflows.Workflow, inputs record.Values) (record.Values, error) {
+	if problems := secretInputErrors(wf, inputs); len(problems) > 0 {
+		invalid := events.InputErrors{Workflow: wf.Metadata.Name, Errors: problems}
+		return nil, &answerError{withResult(events.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: invalid.Error()}, invalid)}
+	}
 	hidden, values, err := run.HideSecrets(wf, inputs, func(input, value string) string { return s.o.Secrets.Mask(id, input, value) })
 	if err != nil {
 		return nil, requestErrorf(events.CodeInvalid, "workflow %s: %v", wf.Metadata.Name, err)
-	}
-	for _, value := range values {
-		if n := len(value); n < minSecretBytes || n > maxSecretBytes {
-			return nil, requestErrorf(events.CodeInvalid, "a secret input of workflow %s has %d bytes; it must have %d to %d", wf.Metadata.Name, n, minSecretBytes, maxSecretBytes)
-		}
 	}
 	if cat := s.o.Definitions.Current(); !cat.Permits(s.principalRoles(who, cat), action, workflows.RunOf(wf)) {
 		return hidden, nil // the command will be denied
@@ -47,11 +48,27 @@ func (s *Service) maskSecretInputs(ctx context.Context, who Principal, action, i
 // missingSecretsError returns the error for a request that lacks secret inputs. It
 // lists their names as data, so that a client can prompt for them and retry.
 func missingSecretsError(reason string, names []string) error {
-	result, err := json.Marshal(events.SecretsNeeded{Secrets: names})
-	if err != nil {
-		return err
+	a := events.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: reason + ": " + strings.Join(names, ", ")}
+	return &answerError{withResult(a, events.SecretsNeeded{Secrets: names})}
+}
+
+// secretInputErrors returns the problems with the values of secret inputs. The
+// messages never contain a value.
+func secretInputErrors(wf *workflows.Workflow, inputs record.Values) (problems []events.InputError) {
+	for _, name := range slices.Sorted(maps.Keys(inputs)) {
+		_, secrets, err := run.HideSecrets(wf, record.Values{name: inputs[name]}, func(input, _ string) string { return input })
+		value, isString := inputs[name].(string)
+		switch {
+		case err != nil && !isString:
+			problems = append(problems, events.InputError{Input: name, Code: events.InputInvalid, Message: "a secret must be a string"})
+		case err != nil:
+			problems = append(problems, events.InputError{Input: name, Code: events.InputPattern, Message: "the secret does not match the pattern " + wf.Spec.Inputs[name].Pattern})
+		case len(secrets) > 0 && (len(value) < minSecretBytes || len(value) > maxSecretBytes):
+			problems = append(problems, events.InputError{Input: name, Code: events.InputInvalid,
+				Message: fmt.Sprintf("the secret has %s; it must have %d to %d", render.Count(len(value), "byte"), minSecretBytes, maxSecretBytes)})
+		}
 	}
-	return &answerError{events.Answer{Status: events.StatusError, Code: events.CodeInvalid, Result: result, Reason: fmt.Sprintf("%s: %s", reason, strings.Join(names, ", "))}}
+	return problems
 }
 
 func (s *Service) retryRun(ctx context.Context, who Principal, req events.RetryRun) (a events.Answer, err error) {

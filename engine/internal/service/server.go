@@ -31,6 +31,11 @@ const undeliveredReportAge = 7 * 24 * time.Hour
 
 func (s *Service) collectServerInfo(ctx context.Context) events.ServerInfo {
 	info := s.o.Info(ctx)
+	for _, e := range info.Engines {
+		for i, p := range e.Stopped {
+			e.Stopped[i].Reason = p.Cause()
+		}
+	}
 	info.Runs, info.Waiting = s.o.Index.Counts()
 	info.Untold = s.o.Index.Untold(time.UnixMilli(s.o.Owner.Now()).Add(-undeliveredReportAge))
 	info.Workers, info.Installation = s.workers.liveWorkers(), s.o.Definitions.Installation()

@@ -145,6 +145,18 @@ func requestErrorf(code, format string, args ...any) error {
 	return &answerError{events.Answer{Status: events.StatusError, Code: code, Reason: fmt.Sprintf(format, args...)}}
 }
 
+// notFoundErrorf returns the error for a missing object. kind is one of the values of
+// events.NotFound.Missing.
+func notFoundErrorf(kind, format string, args ...any) error {
+	return &answerError{withResult(events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: fmt.Sprintf(format, args...)}, events.NotFound{Missing: kind})}
+}
+
+// withResult adds the typed details of an error to a response.
+func withResult[T events.NotFound | events.InputErrors | events.SecretsNeeded](a events.Answer, result T) events.Answer {
+	a.Result, _ = json.Marshal(result) // cannot fail: these types contain only strings
+	return a
+}
+
 // busyErrorf returns an error that asks the client to retry after retryAfterMs
 // milliseconds.
 func busyErrorf(retryAfterMs int64, format string, args ...any) error {
@@ -208,7 +220,7 @@ func (s *Service) dispatch(ctx context.Context, who Principal, verb string, body
 	}()
 	o := operationsByVerb[verb]
 	if o == nil {
-		return errorToAnswer(requestErrorf(events.CodeNotFound, "unknown verb %q", verb)), nil
+		return errorToAnswer(notFoundErrorf(events.MissingVerb, "unknown verb %q", verb)), nil
 	}
 	who = s.withGroups(who)
 	if err := s.authorizeOperation(who, o); err != nil {
@@ -333,7 +345,21 @@ func (s *Service) sendCommand(ctx context.Context, who Principal, agg, id string
 	if a.Code == events.CodeDenied {
 		a.Reason = s.explainDenial(ctx, who, id, in, a.Reason)
 	}
+	if kind := missingKindByInput[in.Kind]; a.Code == events.CodeNotFound && kind != "" {
+		a = withResult(a, events.NotFound{Missing: kind})
+	}
 	return a
+}
+
+// missingKindByInput maps a kind of command to the kind of object that is missing if
+// it fails with CodeNotFound. The run or environment that it is sent to has already
+// been found.
+var missingKindByInput = map[string]string{
+	record.InStart:      events.MissingWorkflow,
+	record.InDecide:     events.MissingUser,
+	record.InBreakGlass: events.MissingEnvironment,
+	record.InReview:     events.MissingOverride,
+	record.InUnmark:     events.MissingMark,
 }
 
 // persistentBusyToError turns a "busy" response into an error if it will last until

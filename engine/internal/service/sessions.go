@@ -91,7 +91,7 @@ func (s *Service) endSession(ctx context.Context, who Principal, req events.EndS
 		out.Sessions = append(out.Sessions, ended...)
 	}
 	if len(out.Sessions) == 0 {
-		return nil, requestErrorf(events.CodeNotFound, "no active session found that %s may end; list sessions with penstock auth session list", who.Name)
+		return nil, notFoundErrorf(events.MissingSession, "no active session found that %s may end; list sessions with penstock auth session list", who.Name)
 	}
 	s.o.CredentialsChanged(ctx, nil)
 	return &out, nil

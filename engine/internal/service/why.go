@@ -20,7 +20,11 @@ func (s *Service) explainRun(ctx context.Context, who Principal, req events.GetR
 	if req.At != 0 {
 		return s.explainRecord(ctx, who, req)
 	}
-	st, v, d, err := s.loadReadableRun(ctx, who, req.Run)
+	line, err := s.resolveReadableRun(ctx, who, req.Run)
+	if err != nil {
+		return nil, err
+	}
+	st, v, d, err := s.loadRun(ctx, line.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -38,6 +42,9 @@ func (s *Service) explainRun(ctx context.Context, who Principal, req events.GetR
 	s.completeWaitReasons(ctx, s.lazyTaskKeys(ctx), d, st, view.Waiting)
 	s.fillRunSummary(who, d, st, &view.Run, view.Waiting)
 	view.Short = view.Run.Short
+	if !line.Archived {
+		s.addActions(ctx, who, d, st, v, &view.Run, view.Waiting)
+	}
 	return &view, nil
 }
 
@@ -53,14 +60,14 @@ func (s *Service) explainRecord(ctx context.Context, who Principal, req events.G
 		return nil, err
 	}
 	if n < 1 || n > int64(len(list)) {
-		return nil, requestErrorf(events.CodeNotFound, "run %s has records 1 to %d; record %d not found", id, len(list), n)
+		return nil, notFoundErrorf(events.MissingRecord, "run %s has records 1 to %d; record %d not found", id, len(list), n)
 	}
 	r, st, err := decodeRunRecord(list[n-1].Data)
 	if err != nil {
 		return nil, err
 	}
 	if r.V != n {
-		return nil, requestErrorf(events.CodeNotFound, "records of run %s are missing; see penstock audit verify %s for details", id, id)
+		return nil, notFoundErrorf(events.MissingRecord, "records of run %s are missing; see penstock audit verify %s for details", id, id)
 	}
 	d, err := s.Definitions(st.Catalog, r.Catalog, st.Workflow)
 	if err != nil {

@@ -39,7 +39,7 @@ func (s *Service) listWorkflows(_ context.Context, who Principal, req events.Lis
 func (s *Service) lookupReadableWorkflow(who Principal, name string) (*workflows.Workflow, error) {
 	w := s.o.Definitions.Current().Workflows[name]
 	if w == nil {
-		return nil, requestErrorf(events.CodeNotFound, "workflow %q not found; list workflows with penstock definitions", name)
+		return nil, notFoundErrorf(events.MissingWorkflow, "workflow %q not found; list workflows with penstock definitions", name)
 	}
 	if !s.readAccess(who).Document(workflows.KindWorkflow, name) {
 		return nil, s.readDeniedError(who, workflows.KindWorkflow, name, "the workflow "+name)
