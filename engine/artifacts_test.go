@@ -46,7 +46,7 @@ spec:
 	var first, second events.RunView
 	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "a", Workflow: "ship", Inputs: map[string]any{"artifact": digest("a")}}, &first)
 	m.mustRequest(t, events.VerbStart, events.StartRun{ID: "b", Workflow: "ship", Inputs: map[string]any{"artifact": digest("b")}}, &second)
-	needs("both runs go on", map[string]bool{"a": true, "b": true, "c": false, "d": true})
+	needs("both runs are active", map[string]bool{"a": true, "b": true, "c": false, "d": true})
 	m.mustRequest(t, events.VerbCancel, events.CancelRun{ID: "c", Run: second.ID}, nil)
 	m.awaitOutcome(t, second.ID, events.Cancelled)
 	needs("one run has ended", map[string]bool{"a": true, "b": false, "d": true})

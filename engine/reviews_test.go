@@ -174,7 +174,7 @@ func (m *testEngine) sweepOldRecords(t *testing.T, all, but string) {
 	t.Helper()
 	r := janitor.Records{Audit: m.audit, Log: m.js.engine, Marks: m.kv, Passed: m.processedSequences, Keep: time.Hour, Runs: 1,
 		Now: func() time.Time { return time.Now().Add(60 * 24 * time.Hour) }, Logger: m.o.Log}
-	eventually(t, "the records are in the audit log only, but for the last one of the run with broken glass", func() bool {
+	eventually(t, "the records are in the audit log only, except the last one of the run with an emergency override", func() bool {
 		if _, err := r.Sweep(t.Context()); err != nil {
 			t.Fatal(err)
 		}

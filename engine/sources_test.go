@@ -33,7 +33,7 @@ func TestSources_StaleDirectoryCopyIsNotApplied(t *testing.T) {
 	}
 	save("2h", time.Now())
 	a := startEngineAndWait(t, external, "a", watch)
-	eventually(t, "the folder is in force", func() bool { return inForce(a) == "2h" })
+	eventually(t, "the folder's definitions are active", func() bool { return inForce(a) == "2h" })
 	a.stop()
 	if err := <-a.runErr; err != nil {
 		t.Fatal(err)

@@ -168,12 +168,12 @@ func TestOlderEngine_StopsAtNewerRecords(t *testing.T) {
 	if len(c.owner.Stopped()) > 0 {
 		t.Errorf("the engine of the next version has stopped %v", c.owner.Stopped())
 	}
-	eventually(t, "subscribers are told of a stopped partition", func() bool {
+	eventually(t, "subscribers are notified of a stopped partition", func() bool {
 		return slices.ContainsFunc(a.publishedEvents(t), func(e string) bool {
 			return strings.Contains(e, events.PartitionStopped) && strings.Contains(e, "upgrade Penstock")
 		})
 	})
-	eventually(t, "the other engine says what is stopped", func() bool {
+	eventually(t, "the other engine reports the stopped partition", func() bool {
 		return slices.ContainsFunc(c.serverInfo(t.Context()).Engines, func(e events.EngineInfo) bool {
 			return e.Instance == a.o.Instance && len(e.Stopped) == len(stopped)
 		})
@@ -286,7 +286,7 @@ func TestApply_ConcurrentOnSeveralEngines(t *testing.T) {
 		t.Errorf("only %d of %d were taken", len(taken), each*len(members))
 	}
 	for _, m := range members {
-		eventually(t, "the same definitions are in force in "+m.o.Instance, func() bool { return m.defs.Current().Digest == members[0].defs.Current().Digest })
+		eventually(t, "the same definitions are active in "+m.o.Instance, func() bool { return m.defs.Current().Digest == members[0].defs.Current().Digest })
 		for _, name := range taken {
 			if m.defs.Current().Workflows[name] == nil {
 				t.Errorf("%s answered applied and is not in force in %s", name, m.o.Instance)

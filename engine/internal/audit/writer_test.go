@@ -110,7 +110,7 @@ func (l *logFixture) waitFor(done func() bool) {
 	l.Helper()
 	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			l.Fatal("it does not come about")
+			l.Fatal("timed out waiting for the condition")
 		}
 	}
 }
@@ -255,7 +255,7 @@ func TestChainBreakIsRecordedAndStopsPartition(t *testing.T) {
 		"a version comes twice": func(r *record.Record) { r.V-- },
 		"another record before": func(r *record.Record) { r.Prev = strings.Repeat("0", 64) },
 		"no record before":      func(r *record.Record) { r.Prev = "" },
-		"it is no record":       nil,
+		"not a record":          nil,
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLogFixture(t)

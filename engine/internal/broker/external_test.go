@@ -129,7 +129,7 @@ func TestFindExternal_ResolvesLogins(t *testing.T) {
 		"a folder without":          {nats: "nats://a:4222", creds: t.TempDir(), fails: "no credentials for account ENGINE"},
 		"two ways":                  {nats: "nats://a:4222", creds: flat, context: "prod", fails: "use only one"},
 		"no url":                    {nats: "nats://", fails: "neither a file nor a URL"},
-		"a file that is not there":  {nats: "gone.json", fails: "gone.json"},
+		"missing file":              {nats: "gone.json", fails: "gone.json"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for k, v := range c.env {

@@ -50,7 +50,7 @@ func TestApply_RenamesReferencedEnvironment(t *testing.T) {
 		return append(slices.Clone(platformFiles[:2]), documentFile("payroll.yaml", "kind: Environment\nmetadata: "+metadata+"\n"))
 	}
 	a := applyFromSource(t, s, platformSource, named("{name: Wages, formerly: [payroll]}")...)
-	if e := s.Current().Environments["payroll"]; e == nil || e.Metadata.Name != "payroll" || !strings.Contains(a.Text, "cannot be the name") {
+	if e := s.Current().Environments["payroll"]; e == nil || e.Metadata.Name != "payroll" || !strings.Contains(a.Text, "invalid document name") {
 		t.Errorf("a bad new name: payroll is %+v, told %q", e, a.Text)
 	}
 	a = applyFromSource(t, s, platformSource, named("{name: wages, formerly: [payroll]}")...)

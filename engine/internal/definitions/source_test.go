@@ -78,7 +78,7 @@ func TestPrune_SkippedWhileSourceIsPartlyUnreadable(t *testing.T) {
 	half := parse.File{Name: "one.yaml", Content: workflowFile("one", "notify").Content[:70]}
 	for name, files := range map[string][]parse.File{
 		"a file that is cut off": {half, workflowFile("two", "notify")},
-		"a file that is no YAML": {{Name: "x.yaml", Content: []byte("\t}")}, workflowFile("two", "notify")},
+		"invalid YAML":           {{Name: "x.yaml", Content: []byte("\t}")}, workflowFile("two", "notify")},
 		"a file too large":       {{Name: "x.yaml", Content: make([]byte, parse.MaxFile+1)}, workflowFile("two", "notify")},
 		"nothing":                nil,
 	} {
@@ -164,7 +164,7 @@ spec:
 `)
 	applyFromSource(t, s, "folder:/a", roles("manager: {users: [marta]}"))
 	applyFromSource(t, s, "folder:/b", asks)
-	for held, problem := range map[string]string{"manager: {}": "nobody who may approve has it", "boss: {users: [marta]}": "there is no role manager"} {
+	for held, problem := range map[string]string{"manager: {}": "no eligible user has that role", "boss: {users: [marta]}": "there is no role manager"} {
 		applied := applyFromSource(t, s, "folder:/a", roles(held), workflowFile("one", "notify"))
 		if !strings.Contains(describeOutcomes(applied), "acme changed") || !strings.Contains(applied.Text, problem) {
 			t.Errorf("%s: %s, told %q", held, describeOutcomes(applied), applied.Text)

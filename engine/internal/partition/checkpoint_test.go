@@ -205,13 +205,13 @@ func TestTake_InvalidRecordStopsPartition(t *testing.T) {
 		change func(fields map[string]any)
 		why    string
 	}{
-		"of a newer form":            {func(f map[string]any) { f["f"] = record.FormatVersion + 1 }, "upgrade Penstock"},
-		"of an unknown aggregate":    {func(f map[string]any) { f["agg"] = "novel" }, ""},
-		"of another run":             {func(f map[string]any) { f["id"] = "r9" }, "the record belongs to run r9"},
-		"with a hole before it":      {func(f map[string]any) { f["v"] = 9 }, "version 9 does not follow the previous record, version 1"},
-		"that follows another":       {func(f map[string]any) { f["prev"] = "00" }, "version 2 does not follow the previous record, version 1"},
-		"that follows none":          {func(f map[string]any) { delete(f, "prev") }, "inconsistent with its previous hash"},
-		"whose state cannot be read": {func(f map[string]any) { f["state"] = "x" }, "cannot unmarshal"},
+		"newer format":          {func(f map[string]any) { f["f"] = record.FormatVersion + 1 }, "upgrade Penstock"},
+		"unknown aggregate":     {func(f map[string]any) { f["agg"] = "novel" }, ""},
+		"of another run":        {func(f map[string]any) { f["id"] = "r9" }, "the record belongs to run r9"},
+		"with a hole before it": {func(f map[string]any) { f["v"] = 9 }, "version 9 does not follow the previous record, version 1"},
+		"that follows another":  {func(f map[string]any) { f["prev"] = "00" }, "version 2 does not follow the previous record, version 1"},
+		"that follows none":     {func(f map[string]any) { delete(f, "prev") }, "inconsistent with its previous hash"},
+		"unreadable state":      {func(f map[string]any) { f["state"] = "x" }, "cannot unmarshal"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := memory.New()

@@ -248,10 +248,10 @@ metadata: {name: noop}
 spec: {runs: once}
 `
 	for want, serving := range map[string]func(string, string) (int, bool){
-		"no worker of kind noop is alive in pool default":   func(string, string) (int, bool) { return 0, true },
-		"all 3 live workers of kind noop":                   func(string, string) (int, bool) { return 3, true },
-		"no worker of kind noop in pool default took":       func(string, string) (int, bool) { return 0, false },
-		"no worker of kind noop in pool default took the t": nil,
+		"no noop worker is online in pool default":     func(string, string) (int, bool) { return 0, true },
+		"all 3 noop workers in pool default were busy": func(string, string) (int, bool) { return 3, true },
+		"no noop worker in pool default picked":        func(string, string) (int, bool) { return 0, false },
+		"in pool default picked it up":                 nil,
 	} {
 		f := startOwnerWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: staticCatalogs{compile(t, quick)}, Instance: "e", Workers: fakeDeps{serving: serving}})
 		f.startRun(t, "r1", "quick")

@@ -146,7 +146,7 @@ func TestEventIsDeliveredToListeningRuns(t *testing.T) {
 		t.Errorf("nobody listens for it: %v", e.Reasons)
 	}
 	e := f.sendEvent(t, "e1", "com.acme.ready.v1", `{"version": 4}`)
-	if !strings.Contains(strings.Join(e.Reasons, "\n"), "2 runs listen for it and are told: r1, r2") {
+	if !strings.Contains(strings.Join(e.Reasons, "\n"), "delivered to 2 runs listening for it: r1, r2") {
 		t.Errorf("its record says %v", e.Reasons)
 	}
 	f.waitForOutcome(t, "r1", events.Succeeded)
@@ -327,7 +327,7 @@ func TestRunTriggerLoopTerminates(t *testing.T) {
 		n++
 		f.waitForOutcome(t, run, events.Succeeded)
 	}
-	if e := f.emittedEvent(t, run, "call"); n != 20 || !strings.Contains(strings.Join(e.Reasons, ""), "20 runs have started each other") {
+	if e := f.emittedEvent(t, run, "call"); n != 20 || !strings.Contains(strings.Join(e.Reasons, ""), "20 runs have triggered each other") {
 		t.Errorf("%d runs: %v", n, e.Reasons)
 	}
 }

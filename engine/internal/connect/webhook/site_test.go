@@ -223,7 +223,7 @@ func TestMissed_RetriesThenGivesUp(t *testing.T) {
 		t.Errorf("too early: %s", got)
 	}
 	restarted := s.NewMissed("acme/shop", Hook{ID: "6"})
-	for name, m := range map[string]*Missed{"it goes on": m, "after a restart": restarted} {
+	for name, m := range map[string]*Missed{"without a restart": m, "after a restart": restarted} {
 		if got := again(m, 14*time.Minute); got != "sent 1, lost 0" || !slices.Contains(a.requests, "POST "+hook+"/deliveries/9/attempts") {
 			t.Errorf("%s: %s; asked %q", name, got, a.requests)
 		}

@@ -85,27 +85,27 @@ func TestCount_DeploymentsAndFailures(t *testing.T) {
 		runs []Run
 		want metricsSummary
 	}{
-		"nothing was deployed": {nil, metricsSummary{}},
-		"two that went well":   {[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour)}, metricsSummary{Deployments: 2}},
+		"nothing was deployed":       {nil, metricsSummary{}},
+		"two successful deployments": {[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour)}, metricsSummary{Deployments: 2}},
 		"a new run of the live artifact is a deployment, and no failure": {
 			[]Run{deployRun("v1", 2*hour), redeployRun("v1", 4*hour)}, metricsSummary{Deployments: 2}},
-		"an attempt that changed nothing is none": {
+		"an attempt that changed nothing is not counted": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, noTraffic)}, metricsSummary{Deployments: 1}},
-		"a canary that was taken back has failed": {
+		"a rolled-back canary is a failure": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, rolledBack(10*time.Minute))},
 			metricsSummary{Deployments: 2, Failed: 1, Recovery: []time.Duration{1, 10 * time.Minute}}},
-		"what comes after one that was taken back was planned": {
+		"a deployment after an automatic rollback is not rework": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, rolledBack(hour)), deployRun("v3", 8*hour)},
 			metricsSummary{Deployments: 3, Failed: 1, Recovery: []time.Duration{1, hour}}},
-		"a rollback shows that the one before has failed": {
+		"a rollback marks the previous deployment as failed": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour), redeployRun("v1", 5*hour)},
 			metricsSummary{Deployments: 3, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
 		"a late rollback is rework, and no failed deployment": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour), redeployRun("v1", 29*hour)}, metricsSummary{Deployments: 3, Rework: 1}},
-		"forward again is no rollback": {
+		"rolling forward is not a rollback": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour), redeployRun("v1", 5*hour), redeployRun("v2", 6*hour)},
 			metricsSummary{Deployments: 4, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
-		"back over two of a burst is one failure": {
+		"rolling back past a burst is one failure": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 3*hour), deployRun("v3", 4*hour), redeployRun("v1", 5*hour)},
 			metricsSummary{Deployments: 4, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
 		"two steps back are two failures": {
@@ -116,17 +116,17 @@ func TestCount_DeploymentsAndFailures(t *testing.T) {
 		"break-glass access": {[]Run{deployRun("v1", 2*hour), deployRun("v2", 5*hour, withBreakGlass)},
 			metricsSummary{Deployments: 2, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 3 * hour}}},
 		"a first deployment repairs nothing": {[]Run{deployRun("v1", 2*hour, asHotfix, withBreakGlass)}, metricsSummary{Deployments: 1}},
-		"a hotfix after one that was taken back leaves the good one alone": {
+		"a hotfix after an automatic rollback does not fail the good deployment": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, rolledBack(hour)), deployRun("v3", 6*hour, asHotfix)},
 			metricsSummary{Deployments: 3, Failed: 1, Rework: 1, Recovery: []time.Duration{1, hour}}},
-		"nobody knew what was there until the next one": {
+		"state unknown until the next deployment": {
 			[]Run{deployRun("v1", 2*hour), deployRun("v2", 4*hour, withUnknownResult), deployRun("v3", 60*hour)},
 			metricsSummary{Deployments: 3, Failed: 1, Rework: 1, Recovery: []time.Duration{1, 56 * hour}}},
-		"a canary that is taken back repairs nothing": {
+		"a rolled-back canary is not a recovery": {
 			[]Run{deployRun("v2", 4*hour, withUnknownResult), deployRun("v3", 5*hour, rolledBack(30*time.Minute)), deployRun("v4", 6*hour)},
 			metricsSummary{Deployments: 3, Failed: 2, Rework: 2, Recovery: []time.Duration{2, 75 * time.Minute}}},
 		"still broken": {[]Run{deployRun("v1", 2*hour, withUnknownResult)}, metricsSummary{Deployments: 1, Failed: 1}},
-		"another repository in the same environment is another line": {
+		"repositories in one environment are counted separately": {
 			[]Run{deployRun("v1", 2*hour), deployRun("other", 3*hour, func(r *Run) { r.Builds[0].Repository = "mail.git" }), redeployRun("v1", 4*hour)},
 			metricsSummary{Deployments: 3}},
 	} {
@@ -146,19 +146,19 @@ func TestLeadTime_StartsAtCommit(t *testing.T) {
 		want  events.Span
 		start int
 	}{
-		"known":                   {[]Run{deployRun("v1", 5*hour)}, events.Span{Of: 1, Median: 5400, Slow: 5400, Few: true}, 0},
-		"not known, of the build": {[]Run{deployRun("v1", 5*hour, withoutCommitTime)}, events.Span{Of: 1, Median: 3600, Slow: 3600, Few: true}, 1},
-		"not known, of an artifact that nobody built here": {
+		"known":                                 {[]Run{deployRun("v1", 5*hour)}, events.Span{Of: 1, Median: 5400, Slow: 5400, Few: true}, 0},
+		"unknown commit time, built by the run": {[]Run{deployRun("v1", 5*hour, withoutCommitTime)}, events.Span{Of: 1, Median: 3600, Slow: 3600, Few: true}, 1},
+		"unknown commit time, built elsewhere": {
 			[]Run{redeployRun("v1", 5*hour)}, events.Span{Of: 1, Median: 3600, Slow: 3600, Few: true}, 1},
 		"promoted by another run": {
 			[]Run{deployRun("v1", 5*hour, inEnvironment("staging")), promoted}, events.Span{Of: 1, Median: 6.5 * 3600, Slow: 6.5 * 3600, Few: true}, 0},
-		"promoted, and built at a time that nobody knows": {
+		"promoted with an unknown build time": {
 			[]Run{deployRun("v1", 5*hour, withoutCommitTime, inEnvironment("staging")), promoted}, events.Span{Of: 1, Median: 6 * 3600, Slow: 6 * 3600, Few: true}, 1},
-		"a rollback brings nothing new": {
+		"a rollback deploys no new commits": {
 			[]Run{deployRun("v1", 5*hour), deployRun("v2", 6*hour), redeployRun("v1", 7*hour)}, events.Span{Of: 2, Median: 5400, Slow: 5400, Few: true}, 0},
-		"a commit of tomorrow": {
+		"a commit time in the future": {
 			[]Run{deployRun("v1", 5*hour, func(r *Run) { r.Builds[0].At = millisAt(30 * hour) })}, events.Span{Of: 1, Few: true}, 0},
-		"taken back, and live at the second try": {
+		"rolled back, then live on the second attempt": {
 			[]Run{deployRun("v1", 5*hour, rolledBack(hour)), redeployRun("v1", 8*hour)}, events.Span{Of: 1, Median: 4.5 * 3600, Slow: 4.5 * 3600, Few: true}, 0},
 	} {
 		if got := Count(c.runs, testQuery()).Total; got.LeadTime != c.want || got.FromStart != c.start {

@@ -159,12 +159,12 @@ func TestRead_DeploymentOutcomes(t *testing.T) {
 		want Deployment
 	}{
 		"it failed before it got traffic": {func(c *runDriver) { c.finishTask("production", failed) }, Deployment{}},
-		"it failed with a part of the traffic, and was taken back": {func(c *runDriver) {
+		"failed with partial traffic and rolled back": {func(c *runDriver) {
 			c.finishTask("production", deployResult("sha256:1")) // 4 and 5
 			c.finishTask("production", failed)
 			c.finishTask("undo.production", deployResult("")) // 8 and 9
 		}, Deployment{Served: minute(5), Failed: true, Restored: minute(9)}},
-		"it was live, and a later state took it back": {func(c *runDriver) {
+		"live, then rolled back by a later state": {func(c *runDriver) {
 			c.finishTask("production", deployResult("sha256:1"))
 			c.finishTask("production", deployResult("sha256:1")) // up to 7
 			c.applyInput(record.Input{Kind: record.InSignal, Signal: &record.Signal{Cause: events.Cause{ID: "1", Type: "com.acme.alert"},
@@ -172,8 +172,8 @@ func TestRead_DeploymentOutcomes(t *testing.T) {
 			c.grantEnvironment(2, &record.Deployment{Run: "r", Artifact: "sha256:1", Grant: 1})
 			c.finishTask("undo.production", deployResult("")) // 10 and 11
 		}, Deployment{Served: minute(5), Live: minute(7), Failed: true, Restored: minute(11)}},
-		"nobody knows what it left": {func(c *runDriver) { c.finishTask("production", lost) }, Deployment{Served: minute(5), Failed: true}},
-		"nobody knew, until a person freed the environment": {func(c *runDriver) {
+		"inconclusive": {func(c *runDriver) { c.finishTask("production", lost) }, Deployment{Served: minute(5), Failed: true}},
+		"inconclusive until a user unlocked the environment": {func(c *runDriver) {
 			c.finishTask("production", lost)
 			c.applyInput(record.Input{Kind: record.InFreed, Freed: &record.Granted{Environment: "production", Grant: 1}})
 		}, Deployment{Served: minute(5), Failed: true, Restored: minute(6)}},

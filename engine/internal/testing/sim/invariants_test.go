@@ -26,22 +26,22 @@ type invariant struct {
 }
 
 var invariants = []invariant{
-	{id: "I1", description: "what is acknowledged is recorded", onResponse: checkAckedIsRecorded, atEnd: checkAckedRunsExist},
+	{id: "I1", description: "every acknowledged input is recorded", onResponse: checkAckedIsRecorded, atEnd: checkAckedRunsExist},
 	{id: "I2", description: "a transition is applied once", onEntry: checkAppliedOnce},
 	{id: "I3", description: "a log is a function of its inputs", atEnd: checkReplayMatches},
-	{id: "I4", description: "what succeeded has had its effect", atEnd: checkSuccessHadEffect},
+	{id: "I4", description: "every successful task had its effect", atEnd: checkSuccessHadEffect},
 	{id: "I5", description: "one worker has an attempt, and one attempt is open at a time", onEntry: checkSingleWorker, atEnd: checkSingleWorkerNotified},
-	{id: "I6", description: "an environment is used by one at a time", onEntry: checkLockGrants, atEnd: checkNoOverlap},
+	{id: "I6", description: "one run uses an environment at a time", onEntry: checkLockGrants, atEnd: checkNoOverlap},
 	{id: "I7", description: "no acknowledged decision is lost", onResponse: checkAckedVoteIsRecorded},
-	{id: "I9", description: "a decision counts for what it named", onEntry: checkVoteMatchesRequest},
-	{id: "I11", description: "a decision after the end of the question does not count", onEntry: checkVoteInTime},
+	{id: "I9", description: "a decision applies only to the content that it names", onEntry: checkVoteMatchesRequest},
+	{id: "I11", description: "a decision after the approval closes does not count", onEntry: checkVoteInTime},
 	{id: "I12", description: "a timer fires once, and not early", onEntry: checkTimerNotEarly},
-	{id: "I13", description: "after a cancel only what cleans up begins", onEntry: checkOnlyCleanupAfterCancel},
+	{id: "I13", description: "only cleanup starts after a cancellation", onEntry: checkOnlyCleanupAfterCancel},
 	{id: "I14", description: "only the owner writes", onEntry: checkWrittenByOwner},
 	{id: "I15", description: "the audit log has every record once, in order", atEnd: checkAuditLogComplete},
-	{id: "I16", description: "nothing is removed that is needed, or that the audit log does not have", onRemoval: checkSafeToRemove},
-	{id: "I18", description: "in the end every run has ended or waits for people", atEnd: (*observedState).checkLiveness},
-	{id: "I19", description: "what has lost something stops where that is known, and nothing else", atEnd: checkOnlyDamagedPartitionsStop},
+	{id: "I16", description: "only unneeded records that are in the audit log are removed", onRemoval: checkSafeToRemove},
+	{id: "I18", description: "every run eventually ends or waits for approval", atEnd: (*observedState).checkLiveness},
+	{id: "I19", description: "only partitions with a detectable loss stop", atEnd: checkOnlyDamagedPartitionsStop},
 	{id: "I21", description: "a run keeps the definitions that it was started with", onEntry: checkDefinitionsPinned},
 }
 
@@ -273,12 +273,12 @@ func checkVoteInTime(t *observedState, e *logEntry) error {
 	}
 	before := t.previousRecord(e)
 	if before == nil {
-		return errors.New("a decision is applied to a run that is not there")
+		return errors.New("a decision was applied to a run that does not exist")
 	}
 	s, _ := before.state.(*run.State)
 	switch {
 	case s.Open == nil:
-		return errors.New("a decision is applied where nothing is asked")
+		return errors.New("a decision was applied without an open approval")
 	case s.Cancel != nil:
 		return errors.New("a decision is applied to a run that was cancelled")
 	case s.Open.Expires > 0 && e.rec.T >= s.Open.Expires:
@@ -304,7 +304,7 @@ func checkTimerNotEarly(t *observedState, e *logEntry) error {
 	}
 	before := t.previousRecord(e)
 	if before == nil {
-		return errors.New("a timer fires for what is not there")
+		return errors.New("a timer fired for an aggregate that does not exist")
 	}
 	d, ok := before.state.(interface{ NextDeadline() int64 })
 	if !ok {
@@ -324,7 +324,7 @@ func checkOnlyCleanupAfterCancel(t *observedState, e *logEntry) error {
 	}
 	before := t.previousRecord(e)
 	if before == nil {
-		return errors.New("an attempt is granted in a run that is not there")
+		return errors.New("an attempt was granted in a run that does not exist")
 	}
 	s, _ := before.state.(*run.State)
 	if s.Cancel == nil || s.Cancel.Through {
@@ -397,7 +397,7 @@ func checkSafeToRemove(t *observedState, e *logEntry) error {
 		}
 	}
 	if e == last && (!t.now.IsZero() && t.now.Sub(e.observedAt) < lastRecordRetention) {
-		return errors.New("the last record is removed while somebody may ask for it")
+		return errors.New("the last record was removed while it can still be requested")
 	}
 	return nil
 }
