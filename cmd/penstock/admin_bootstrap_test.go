@@ -115,15 +115,15 @@ func TestBootstrap_UsageErrors(t *testing.T) {
 		t.Setenv(name, "")
 	}
 	for want, args := range map[string][]string{
-		"no external NATS server":        {"--apply"},
-		"requires --dry-run or --apply":  {"--nats", "nats://a:4222"},
-		"is not config, accounts or":     {"everything"},
-		"must be KIND:NAME":              {"--member", "ops"},
-		"must be user, admin, worker":    {"--member", "robot:r"},
-		"in NATS_PASSWORD":               {"--dry-run", "--nats", "nats://127.0.0.1:1"},
-		"check that the server runs":     {"--dry-run", "--nats", "nats://engine:p@127.0.0.1:1"},
-		`context "nowhere"`:              {"--dry-run", "--context", "nowhere"},
-		"no credentials for account ENG": {"--dry-run", "--nats", "nats://127.0.0.1:1", "--creds", t.TempDir()},
+		"no external NATS server":          {"--apply"},
+		"requires --dry-run or --apply":    {"--nats", "nats://a:4222"},
+		"is not config, accounts or":       {"everything"},
+		"must be KIND:NAME":                {"--member", "ops"},
+		"must be user, admin, worker":      {"--member", "robot:r"},
+		"set NATS_PASSWORD":                {"--dry-run", "--nats", "nats://127.0.0.1:1"},
+		"check that the server is running": {"--dry-run", "--nats", "nats://engine:p@127.0.0.1:1"},
+		`context "nowhere"`:                {"--dry-run", "--context", "nowhere"},
+		"no credentials for account ENG":   {"--dry-run", "--nats", "nats://127.0.0.1:1", "--creds", t.TempDir()},
 	} {
 		r := runCLI(t, append([]string{"admin", "bootstrap"}, args...)...)
 		if r.code == 0 || !strings.Contains(strings.ToLower(r.stderr), strings.ToLower(want)) {

@@ -94,8 +94,6 @@ func (a *app) runNewEpoch(ctx context.Context, q events.NewEpoch, reason string,
 	return printResult(a, done, func(events.Epochs) { printEpochs(a.stdout, done) })
 }
 
-// printEpochs prints why partitions stopped and what they lost, and then which of them
-// were resumed.
 func printEpochs(w io.Writer, list events.Epochs) {
 	var resumed []int
 	var stopped []events.StoppedPartition // partitions with a stop reason but no further details
@@ -109,19 +107,24 @@ func printEpochs(w io.Writer, list events.Epochs) {
 	for _, line := range events.StoppedLines(stopped) {
 		fmt.Fprintln(w, oneLine(line))
 	}
+	if len(resumed) > 0 {
+		fmt.Fprintln(w, events.PartitionNames(resumed), "resumed")
+	}
 	for _, e := range list.Epochs {
 		if len(e.Lost)+len(e.Problems) == 0 {
 			continue
 		}
-		fmt.Fprintln(w, oneLine(events.StoppedLines([]events.StoppedPartition{{Partition: e.Partition, Reason: e.Stopped}})[0]))
+		verb := "is"
+		if e.Resumed {
+			verb = "was"
+		}
+		cause := events.StoppedPartition{Partition: e.Partition, Reason: e.Stopped}.Cause()
+		fmt.Fprintf(w, "partition %d %s stopped: %s\n", e.Partition, verb, oneLine(cause))
 		for _, line := range e.Lost {
 			fmt.Fprintf(w, "  lost   %s\n", oneLine(line))
 		}
 		for _, line := range e.Problems {
 			fmt.Fprintf(w, "  found  %s\n", oneLine(line))
 		}
-	}
-	if len(resumed) > 0 {
-		fmt.Fprintln(w, events.PartitionNames(resumed), "resumed")
 	}
 }

@@ -400,7 +400,7 @@ func (a *app) selectPendingRun(ctx context.Context, verb string) (string, error)
 			return "", err
 		}
 		me = cmp.Or(why.You, me)
-		if why.Run.You || slices.ContainsFunc(why.Waiting, func(r events.WaitReason) bool { return r.What == events.WaitApproval && canDecide(r, me) }) {
+		if why.Run.Allows(events.ActionApprove) || slices.ContainsFunc(why.Waiting, func(r events.WaitReason) bool { return r.What == events.WaitApproval && canDecide(r, me) }) {
 			mine = append(mine, run)
 		}
 	}

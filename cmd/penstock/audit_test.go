@@ -66,7 +66,7 @@ func TestAuditReport_OutputFormats(t *testing.T) {
 	if got := runCLI(t, append(args, "--bom")...); !strings.HasPrefix(got.out, "\ufefftime,") {
 		t.Errorf("for Excel: %q", got.out)
 	}
-	if got := runCLI(t, "audit", "report", "--from", "2026-10-02", "--to", "2026-10-01"); got.code != exitUsage || !strings.Contains(got.stderr, "ends with 2026-10-01, before") {
+	if got := runCLI(t, "audit", "report", "--from", "2026-10-02", "--to", "2026-10-01"); got.code != exitUsage || !strings.Contains(got.stderr, "ends at 2026-10-01, before") {
 		t.Errorf("a period that ends before it begins: %d %s", got.code, got.stderr)
 	}
 }

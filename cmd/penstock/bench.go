@@ -16,6 +16,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/cmd/penstock/internal/traffic"
 	"github.com/penstock-cd/penstock/engine"
 	"github.com/penstock-cd/penstock/events"
@@ -23,7 +25,6 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/deploy/docker"
 	"github.com/penstock-cd/penstock/workers/deploy/local"
-	"github.com/spf13/cobra"
 )
 
 func (a *app) benchCommand() *cobra.Command {

@@ -3,8 +3,9 @@ package main
 import (
 	"context"
 
-	"github.com/penstock-cd/penstock/events"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
 )
 
 func (a *app) cancelCommand() *cobra.Command {

@@ -34,7 +34,7 @@ spec:
 	worker := events.WorkerInfo{Pool: "default", Hello: events.Hello{Kinds: []string{"command", "deploy"}, TargetKinds: []string{"local"}}}
 	f.stubResults(events.VerbServer, events.ServerInfo{Workers: []events.WorkerInfo{worker}})
 	got := runCLI(t, "check", file, "--workers")
-	for _, want := range []string{"look: no live worker does tasks of kind command in pool lab", "ship: no live worker deploys to a target kubernetes in pool default"} {
+	for _, want := range []string{"look would wait or fail: no live worker runs tasks of kind command in pool lab", "ship would wait or fail: no live worker deploys to targets of kind kubernetes in pool default"} {
 		if got.code != 0 || !strings.Contains(got.out, want) {
 			t.Errorf("exit %d, want %q in\n%s%s", got.code, want, got.out, got.stderr)
 		}

@@ -174,8 +174,8 @@ func TestRun_SendsInputsAsStrings(t *testing.T) {
 
 func TestExitCodes(t *testing.T) {
 	f := newFakeEngine(t)
-	f.stubError(events.VerbGet, events.CodeNotFound, `there is no run "nope"`)
-	f.stubError(events.VerbStart, events.CodeInvalid, `input "commit" is missing`)
+	f.stubErrorWithResult(events.VerbGet, events.CodeNotFound, `run "nope" not found`, events.NotFound{Missing: events.MissingRun})
+	f.stubInputError(events.InputError{Input: "commit", Code: events.InputMissing, Message: "missing"})
 	f.stubError(events.VerbCancel, events.CodeConflict, "the run has ended")
 	f.handle(events.VerbList, func(json.RawMessage) events.Answer {
 		return events.Answer{Status: events.StatusError, Code: events.CodeFull, Reason: "the disk is full"}
@@ -185,8 +185,8 @@ func TestExitCodes(t *testing.T) {
 		args []string
 		want string
 	}{
-		{exitNotFound, []string{"get", "nope"}, `penstock: there is no run "nope"`},
-		{exitNotFound, []string{"get", "nope"}, "hint: run penstock runs to list"},
+		{exitNotFound, []string{"get", "nope"}, `penstock: run "nope" not found`},
+		{exitNotFound, []string{"get", "nope"}, "hint: to list the runs: penstock runs"},
 		{exitUsage, []string{"run", "checkout-release"}, `input "commit" is missing`},
 		{exitUsage, []string{"run", "checkout-release"}, "hint: --input commit=$(git rev-parse HEAD)"},
 		{exitUsage, []string{"run", "checkout-release", "commit=1f2e"}, "hint: --input commit=1f2e"},
@@ -200,7 +200,7 @@ func TestExitCodes(t *testing.T) {
 		{exitUsage, []string{"aprove", "x"}, "did you mean penstock approve?"},
 		{exitUsage, []string{"events", "folow"}, "did you mean penstock events follow?"},
 		{exitDenied, []string{"auth", "list"}, "requires an administrator's credential"},
-		{exitDenied, []string{"runs", "--credential", "nope.json"}, "no such file"},
+		{exitDenied, []string{"runs", "--credential", "nope.json"}, "credential file nope.json not found"},
 	} {
 		got := runCLI(t, c.args...)
 		if got.code != c.code || !strings.Contains(got.stderr, c.want) || got.out != "" {
@@ -298,7 +298,7 @@ func TestServer_AddressInUseHint(t *testing.T) {
 
 func TestJSONOutput_Errors(t *testing.T) {
 	f := newFakeEngine(t)
-	f.stubError(events.VerbGet, events.CodeNotFound, "there is no such run")
+	f.stubError(events.VerbGet, events.CodeNotFound, "run not found")
 	for _, args := range [][]string{{"get", "nope", "-o", "json"}, {"get", "--nope", "-ojson"}} {
 		got := runCLI(t, args...)
 		var e struct {
@@ -380,7 +380,7 @@ func TestApply_FileEncodings(t *testing.T) {
 	if sent := lastRequest[events.Apply](f, events.VerbApply); len(sent.Files) != 1 || sent.Files[0].Content != "#ü" {
 		t.Errorf("sent %+v", sent)
 	}
-	if got := runCLIWithStdin(t, "#\xfc", "apply", "-f", "-"); got.code != exitUsage || !strings.Contains(got.stderr, "not UTF-8: line 1") {
+	if got := runCLIWithStdin(t, "#\xfc", "apply", "-f", "-"); got.code != exitUsage || !strings.Contains(got.stderr, "not valid UTF-8: line 1") {
 		t.Errorf("Windows-1252: exit code %d, %s", got.code, got.stderr)
 	}
 }
@@ -394,7 +394,7 @@ func TestDuplicateJSONKeysAreRejected(t *testing.T) {
 	}
 	const twice = "{\"specversion\": \"1.0\", \"id\": \"1\", \"source\": \"s\", \"type\": \"t\",\n\"data\": [{\"to\": 1,\n\"to\": 2}]}"
 	for _, args := range [][]string{{"run", "release", "--inputs", "-"}, {"events", "publish", "-"}, {"events", "publish", "--type", "t", "--data-json", twice}} {
-		if got := runCLIWithStdin(t, twice, args...); got.code != exitUsage || !strings.Contains(got.stderr, `line 3: the key "to" is there twice`) {
+		if got := runCLIWithStdin(t, twice, args...); got.code != exitUsage || !strings.Contains(got.stderr, `line 3: duplicate key "to"`) {
 			t.Errorf("%q: exit code %d, %s", args, got.code, got.stderr)
 		}
 	}
@@ -443,7 +443,7 @@ func TestCredential_FindsLastStartedServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := runCLI(t, "credential", "-o", "json")
-	if got.code != 0 || !strings.Contains(got.out, `"from": "the server that was started last"`) {
+	if got.code != 0 || !strings.Contains(got.out, `"from": "the most recently started server"`) {
 		t.Errorf("exit %d\n%s%s", got.code, got.out, got.stderr)
 	}
 	pointer, err := lastServerFile()
@@ -458,6 +458,18 @@ func TestCredential_FindsLastStartedServer(t *testing.T) {
 	}
 	if got := runCLI(t, "runs"); got.code != exitDenied || !strings.Contains(got.stderr, "marta.json") {
 		t.Errorf("a server that has gone: exit %d\n%s", got.code, got.stderr)
+	}
+}
+
+func TestCredential_MissingInDataDirHint(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PENSTOCK_CREDENTIAL", "")
+	t.Setenv("PENSTOCK_DATA", dir)
+	for _, args := range [][]string{{"runs"}, {"runs", "--data", dir}} {
+		got := runCLI(t, args...)
+		if got.code != exitDenied || !strings.Contains(got.stderr, "hint: the server creates this file when it starts: penstock server --data "+shellQuote(dir)) {
+			t.Errorf("%q: exit %d\n%s", args, got.code, got.stderr)
+		}
 	}
 }
 
@@ -517,7 +529,7 @@ func TestApply_ConfirmsRemovalOrWeakening(t *testing.T) {
 func TestRun_SuggestsWorkflowAndFullCommit(t *testing.T) {
 	f := newFakeEngine(t)
 	f.stubResults(events.VerbDefinitions, events.Definitions{Definitions: []events.Definition{{Kind: "Workflow", Name: "release"}}})
-	f.stubError(events.VerbStart, events.CodeNotFound, `there is no workflow "relase"`)
+	f.stubError(events.VerbStart, events.CodeNotFound, `workflow "relase" not found`)
 	if got := runCLI(t, "run", "relase"); got.code != exitNotFound || !strings.Contains(got.stderr, "hint: did you mean release?") {
 		t.Errorf("a workflow: exit %d\n%s", got.code, got.stderr)
 	}
@@ -528,7 +540,7 @@ func TestRun_SuggestsWorkflowAndFullCommit(t *testing.T) {
 	if full == "" {
 		t.Skip("needs git")
 	}
-	f.stubError(events.VerbStart, events.CodeInvalid, `workflow release: input "commit": "`+full[:7]+`" does not match the pattern ^[0-9a-f]{40}$`)
+	f.stubInputError(events.InputError{Input: "commit", Code: events.InputPattern, Message: "the value does not match the pattern"})
 	if got := runCLI(t, "run", "release", "-i", "commit="+full[:7]); got.code != exitUsage || !strings.Contains(got.stderr, "the full hash: --input commit="+full+"\n") {
 		t.Errorf("a short commit: exit %d\n%s", got.code, got.stderr)
 	}

@@ -7,10 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/workflows"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // completers maps a placeholder in a usage line or flag description, such as RUN, to

@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/penstock-cd/penstock/events"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
 )
 
 func (a *app) connectSlackCommand() *cobra.Command {

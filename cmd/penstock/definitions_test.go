@@ -47,7 +47,7 @@ func (f *fakeEngine) stubActiveDefinitions() {
 		case q.Digest == docs[0].Digest:
 			page.Documents = docs[:1]
 		case q.Digest != "":
-			return events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "there are no definitions " + q.Digest}
+			return events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "definitions " + q.Digest + " not found"}
 		default:
 			page.Documents = docs[q.After : q.After+1]
 			if q.After == 0 {
@@ -73,7 +73,7 @@ func TestGraph_ActiveWorkflowAndRunPath(t *testing.T) {
 	done := doneRun("succeeded")
 	done.Path = append(done.Path, events.Step{State: "production"})
 	f.stubResults(events.VerbGet, done)
-	if got := runCLI(t, "graph", "--run", "k3f9"); strings.Contains(got.out, "is here") || !strings.Contains(got.out, "class build,verify,approve,production,released visited") {
+	if got := runCLI(t, "graph", "--run", "k3f9"); strings.Contains(got.out, "current state") || !strings.Contains(got.out, "class build,verify,approve,production,released visited") {
 		t.Errorf("a run that has ended: %s%s", got.out, got.stderr)
 	}
 	if got := runCLI(t, "graph", "other", "--run", "k3f9"); got.code != exitUsage || !strings.Contains(got.stderr, "belongs to workflow checkout-release, not other") {

@@ -146,8 +146,8 @@ func TestDemo_TwoConcurrentRunsComplete(t *testing.T) {
 		said := outs[i].String()
 		for _, want := range []string{
 			"test and scan were queued in parallel",
-			"the engine denies her approval: ana wrote this change",
-			"quorum fails: 2 more release-manager",
+			"an author cannot approve their own change",
+			"Waiting for release-manager to approve production (0 of 2 approvals)",
 			"ran alongside the old one",
 			"the gate stopped a failing test",
 			"it never became healthy and was removed",
@@ -194,8 +194,8 @@ func TestDemo_InteractiveChoices(t *testing.T) {
 		t.Errorf("the demo ended with %v\n%s", err, out)
 	}
 	said := out.String()
-	for _, want := range []string{"What do you want to do?", "m, a, w, r or q?", "ana cannot decide: ana wrote this change", "excluded: ana wrote this change",
-		"marta decided: rejected", "the same commit is pushed again", "li decided: approved"} {
+	for _, want := range []string{"What do you want to do?", "m, a, w, r or q?", "Did not count ana's approval: ana is an author", "excluded: ana is an author",
+		"marta rejected", "the same commit is pushed again", "li approved"} {
 		before, after, ok := strings.Cut(said, want)
 		if !ok {
 			t.Fatalf("after %q the demo does not say %q", before[max(0, len(before)-200):], want)

@@ -8,10 +8,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
 	"github.com/penstock-cd/penstock/events/cdevents"
-	"github.com/spf13/cobra"
 )
 
 func (a *app) eventsCommand() *cobra.Command {

@@ -7,8 +7,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/penstock-cd/penstock/events"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
 )
 
 func (a *app) publishCommand() *cobra.Command {

@@ -49,6 +49,12 @@ func (f *failure) withHint(format string, args ...any) *failure {
 	return f
 }
 
+// notFoundHints has a hint for each kind of missing object that a command can list.
+var notFoundHints = map[string]string{
+	events.MissingRun:         "to list the runs: penstock runs",
+	events.MissingEnvironment: "to list the environments: penstock environments",
+}
+
 // failureFromRefusal converts an error response from the engine to a failure.
 func failureFromRefusal(r *bus.Refusal) *failure {
 	// The message may contain untrusted text. Indent its lines so that none can pass for
@@ -63,11 +69,7 @@ func failureFromRefusal(r *bus.Refusal) *failure {
 		f.exitCode = exitUsage
 	case events.CodeNotFound:
 		f.exitCode = exitNotFound
-		for thing, list := range map[string]string{"run": "runs", "environment": "environments"} {
-			if strings.HasPrefix(message, "there is no "+thing+" \"") {
-				f.hint = "run penstock " + list + " to list them"
-			}
-		}
+		f.hint = notFoundHints[r.Missing]
 	case events.CodeDenied:
 		f.exitCode = exitDenied
 	case events.CodeFull:

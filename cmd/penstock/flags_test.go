@@ -12,16 +12,16 @@ import (
 func TestFlags_ListSwitchAndEval(t *testing.T) {
 	f := newFakeEngine(t)
 	f.stubResults(events.VerbFlags, events.Flags{Flags: []events.FlagView{
-		{Name: "banner", Debt: "everybody has got on everywhere since 2026-01-05", Environments: []events.FlagPlaceView{{Environment: "production", Share: 100, Run: "k3f9", Since: ptr(now.Add(-56 * 24 * time.Hour))}}},
+		{Name: "banner", Debt: "on for all users in every environment since 2026-01-05", Environments: []events.FlagPlaceView{{Environment: "production", Share: 100, Run: "k3f9", Since: ptr(now.Add(-56 * 24 * time.Hour))}}},
 		{Name: "new-checkout", Environments: []events.FlagPlaceView{
-			{Environment: "production", Share: 25, Holder: "p2d4", Off: &events.FlagOff{By: "ana", Reason: "payments fail", At: now.Add(-time.Hour)}}, {Environment: "staging", Share: 50, Holder: "p2d4"},
+			{Environment: "production", Share: 25, Holder: "p2d4", Off: &events.FlagOff{By: "ana", Reason: "payments are failing", At: now.Add(-time.Hour)}}, {Environment: "staging", Share: 50, Holder: "p2d4"},
 			{Environment: "test", Share: 10, Holder: "z0a1", Unfinished: true}}}}})
 	checkGolden(t, "flags", []string{"flags"}, runCLI(t, "flags"))
 
 	f.stubResults(events.VerbFlagOff, nil)
-	got := runCLI(t, "flags", "off", "new-checkout", "--environment", "production", "--reason", "payments fail")
+	got := runCLI(t, "flags", "off", "new-checkout", "--environment", "production", "--reason", "payments are failing")
 	ask := lastRequest[events.SwitchFlag](f, events.VerbFlagOff)
-	if ask.ID == "" || ask.Flag != "new-checkout" || ask.Environment != "production" || ask.Reason != "payments fail" || got.out != "new-checkout in production is turned off (record 14)\n" {
+	if ask.ID == "" || ask.Flag != "new-checkout" || ask.Environment != "production" || ask.Reason != "payments are failing" || got.out != "new-checkout in production is turned off (record 14)\n" {
 		t.Errorf("asked %+v, says %+v", ask, got)
 	}
 	if want := "run p2d4 is releasing the flag and waits until it is turned on; to abandon the release, use penstock cancel\n"; got.stderr != want {

@@ -99,7 +99,7 @@ func (f *fakeEngine) serveRequest(m *nats.Msg) {
 	f.requests[verb] = append(f.requests[verb], m.Data)
 	h := f.handlers[verb]
 	f.mu.Unlock()
-	a := events.Answer{Status: events.StatusError, Code: events.CodeInternal, Reason: "the test has no answer to " + verb}
+	a := events.Answer{Status: events.StatusError, Code: events.CodeInternal, Reason: "the test has no response for " + verb}
 	if h != nil {
 		a = h(m.Data)
 	}
@@ -139,6 +139,19 @@ func (f *fakeEngine) stubError(verb, code, reason string) {
 	})
 }
 
+// stubErrorWithResult responds to verb with an error that has typed details.
+func (f *fakeEngine) stubErrorWithResult(verb, code, reason string, result any) {
+	f.handle(verb, func(json.RawMessage) events.Answer {
+		return events.Answer{Status: events.StatusError, Code: code, Reason: reason, Result: appliedAnswer(f.t, result).Result}
+	})
+}
+
+// stubInputError rejects a start because of one input.
+func (f *fakeEngine) stubInputError(problem events.InputError) {
+	invalid := &events.InputErrors{Workflow: "release", Errors: []events.InputError{problem}}
+	f.stubErrorWithResult(events.VerbStart, events.CodeInvalid, invalid.Error(), invalid)
+}
+
 // lastRequest decodes the last request for verb.
 func lastRequest[T any](f *fakeEngine, verb string) T {
 	f.t.Helper()
@@ -146,7 +159,7 @@ func lastRequest[T any](f *fakeEngine, verb string) T {
 	defer f.mu.Unlock()
 	var v T
 	if len(f.requests[verb]) == 0 {
-		f.t.Fatalf("nobody asked for %s", verb)
+		f.t.Fatalf("no %s request was received", verb)
 	}
 	if err := json.Unmarshal(f.requests[verb][len(f.requests[verb])-1], &v); err != nil {
 		f.t.Fatal(err)

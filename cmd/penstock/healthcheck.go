@@ -10,8 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/penstock-cd/penstock/engine"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/engine"
 )
 
 // healthTimeout is the default timeout of penstock healthcheck.

@@ -233,7 +233,7 @@ func (a *app) findLocalServer() (credentialLocation, bool) {
 			a.printNote("server: %s (%d are running; use --data DIR to choose another)", chosen.dataDir(), len(live))
 		}
 	}
-	a.discoveredServer = &credentialLocation{path: chosen.Credential, source: "the server that was started last", server: &chosen}
+	a.discoveredServer = &credentialLocation{path: chosen.Credential, source: "the most recently started server", server: &chosen}
 	if chosen.projectMatchLength(dir) > 0 {
 		a.discoveredServer.source = "the server that watches this folder"
 	}

@@ -8,8 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/penstock-cd/penstock/events"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/events"
 )
 
 func (a *app) logsCommand() *cobra.Command {

@@ -49,8 +49,9 @@ func TestScripts(t *testing.T) {
 		t.Fatal(err)
 	}
 	testscript.Run(t, testscript.Params{
-		Dir:           scripts,
-		UpdateScripts: os.Getenv("UPDATE") != "",
+		Dir:             scripts,
+		UpdateScripts:   os.Getenv("UPDATE") != "",
+		ContinueOnError: os.Getenv("UPDATE") != "",
 		Setup: func(env *testscript.Env) error {
 			home := filepath.Join(env.WorkDir, "home")
 			for name, value := range map[string]string{

@@ -8,9 +8,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/notify"
-	"github.com/spf13/cobra"
 )
 
 func (a *app) notifyCommand() *cobra.Command {

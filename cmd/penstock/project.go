@@ -14,10 +14,11 @@ import (
 	"strings"
 	"unicode"
 
+	"golang.org/x/text/unicode/norm"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/parse"
-	"golang.org/x/text/unicode/norm"
 )
 
 // project describes the project that init detected. It is the data for the init

@@ -11,9 +11,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/penstock-cd/penstock/events"
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
+
+	"github.com/penstock-cd/penstock/events"
 )
 
 // prompt prints text and returns the line that the user enters. A signal cancels the

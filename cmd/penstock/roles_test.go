@@ -106,12 +106,12 @@ func (p *testCaller) checkAllRequests() {
 			fill := func(text string) string { return p.expandPlaceholders(text, r, about) }
 			if onBus {
 				if got := p.allowedOnBus(r.verb, fill(r.payload), fill(r.wantInResponse)); got != want {
-					p.t.Errorf("%s: %s %s of %s: %t, the pages say %t", p.name, r.verb, r.payload, about.workflow+about.environment, got, want)
+					p.t.Errorf("%s: %s %s of %s: %t, the documentation says %t", p.name, r.verb, r.payload, about.workflow+about.environment, got, want)
 				}
 			}
 			if overHTTP {
 				if got := p.allowedOverHTTP(fill(r.route), fill(r.body), fill(r.wantInResponse)); got != want {
-					p.t.Errorf("%s: %s of %s: %t, the pages say %t", p.name, r.route, about.workflow+about.environment, got, want)
+					p.t.Errorf("%s: %s of %s: %t, the documentation says %t", p.name, r.route, about.workflow+about.environment, got, want)
 				}
 			}
 		}

@@ -11,11 +11,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
 	"github.com/penstock-cd/penstock/workflows"
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 )
 
 // app holds the state of one invocation: its standard streams, server connection and

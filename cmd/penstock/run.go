@@ -6,11 +6,8 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"os"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -64,7 +61,7 @@ process list.
 			var run events.RunView
 			answer, err := sendRequestWithSecrets(cmd.Context(), a, events.VerbStart, start, start.Inputs, &run)
 			if err != nil {
-				return a.withRunStartHint(cmd.Context(), err, start)
+				return a.withRunStartHint(cmd.Context(), err, answer, start)
 			}
 			a.warnAboutSecretArgs(inputs, run)
 			if wait || exitStatus {
@@ -99,32 +96,30 @@ func (a *app) warnAboutSecretArgs(pairs []string, view events.RunView) {
 	}
 }
 
-// missingInputPattern extracts the name of the first missing input from the server's
-// error message.
-var missingInputPattern = regexp.MustCompile(`input "([^"]+)"( \([^)]+\)+)? is missing`)
-
 // withRunStartHint adds a hint to an error from starting a run: a similar workflow
 // name, the flag for a missing input, or the full hash of an abbreviated commit.
-func (a *app) withRunStartHint(ctx context.Context, err error, start events.StartRun) error {
+func (a *app) withRunStartHint(ctx context.Context, err error, answer events.Answer, start events.StartRun) error {
 	f := asFailure(ctx, err)
 	if f.exitCode == exitNotFound {
 		if near := workflows.Nearest(start.Workflow, completeWorkflows(ctx, a, nil)); near != "" {
 			return f.withHint("did you mean %s?", near)
 		}
 	}
-	if f.exitCode != exitUsage {
+	invalid := answer.InputErrors()
+	if invalid == nil {
 		return f
 	}
-	if found := missingInputPattern.FindStringSubmatch(f.message); found != nil {
-		value := "VALUE"
-		if found[1] == "commit" {
+	if i := slices.IndexFunc(invalid.Errors, func(e events.InputError) bool { return e.Code == events.InputMissing }); i >= 0 {
+		name, value := oneLine(invalid.Errors[i].Input), "VALUE"
+		if name == "commit" {
 			value = "$(git rev-parse HEAD)"
 		}
-		return f.withHint("--input %s=%s", found[1], value)
+		return f.withHint("--input %s=%s", name, value)
 	}
-	for _, name := range slices.Sorted(maps.Keys(start.Inputs)) {
+	for _, e := range invalid.Errors {
+		name := e.Input
 		text, _ := start.Inputs[name].(string)
-		if text == "" || strings.HasPrefix(text, "-") || !strings.Contains(f.message, strconv.Quote(text)+" does not match the pattern") {
+		if e.Code != events.InputPattern || text == "" || strings.HasPrefix(text, "-") {
 			continue
 		}
 		if full := gitOutput(".", "rev-parse", "--verify", "--quiet", text+"^{commit}"); full != "" {

@@ -1,8 +1,9 @@
 package main
 
 import (
-	"github.com/penstock-cd/penstock/cmd/penstock/internal/schema"
 	"github.com/spf13/cobra"
+
+	"github.com/penstock-cd/penstock/cmd/penstock/internal/schema"
 )
 
 // schemaFile is the name of the schema file that init writes. The generated

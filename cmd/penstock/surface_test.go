@@ -20,11 +20,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
 	"github.com/penstock-cd/penstock/cmd/penstock/internal/schema"
 	"github.com/penstock-cd/penstock/engine/api"
 	"github.com/penstock-cd/penstock/events"
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 )
 
 // TestSurfaceKeepsWorking compares the public surface with the lists in

@@ -9,10 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/rogpeppe/go-internal/txtar"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/integration/pages"
 	"github.com/penstock-cd/penstock/workflows/parse"
-	"github.com/rogpeppe/go-internal/txtar"
 )
 
 // scenarioFiles returns the definitions from test.txtar plus n scenarios, ten per

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/penstock-cd/penstock/engine"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
@@ -32,7 +34,6 @@ import (
 	"github.com/penstock-cd/penstock/workers/scan"
 	"github.com/penstock-cd/penstock/workers/test"
 	"github.com/penstock-cd/penstock/workflows/parse"
-	"github.com/spf13/cobra"
 )
 
 // workerOptions are the flags of both worker commands.
