@@ -277,7 +277,7 @@ func (a *app) formatChangeNotes(c events.Change) string {
 		notes = append(notes, "reused the approvals of the live deployment")
 	}
 	for _, d := range c.Objections {
-		notes = append(notes, joinWords(d.By+" "+d.Decision, quoteIfSet(d.Comment)))
+		notes = append(notes, joinWords(d.By, render.Decision(d.Decision), quoteIfSet(d.Comment)))
 	}
 	for _, r := range c.Rules {
 		if !r.Held {

@@ -100,7 +100,7 @@ func TestCredentialExpiry_WarnsOncePerDay(t *testing.T) {
 		if strings.Contains(out.String(), "penstock auth") {
 			t.Errorf("the output has the warning: %s", &out)
 		}
-		return strings.Contains(stderr.String(), "your credential expires on 2026-03-04 17:00:00Z; ask an administrator to renew it: penstock auth user renew marta")
+		return strings.Contains(stderr.String(), "your credential expires at Mar 4, 2026 17:00 UTC; ask an administrator to renew it: penstock auth user renew marta")
 	}
 	for _, c := range []struct {
 		what     string
@@ -111,7 +111,7 @@ func TestCredentialExpiry_WarnsOncePerDay(t *testing.T) {
 	}{
 		{"a script", now, false, nil, false},
 		{"a program at a terminal", now, true, []string{"-o", "json"}, false},
-		{"a person", now, true, nil, true},
+		{"a user", now, true, nil, true},
 		{"again", now.Add(time.Hour), true, nil, false},
 		{"the next day", now.Add(24 * time.Hour), true, nil, true},
 	} {

@@ -29,8 +29,8 @@ func TestDora_PrintsMetrics(t *testing.T) {
 	want := `2025-12-02 to 2026-03-02
 
 SERVICE  ENVIRONMENT  DEPLOYMENTS       LEAD TIME  FAILED  TIME TO RESTORE  REWORK
-shop     production   41 (3.19 per week)  5h20m  2 of 41 (5%)  18m (small sample)  1 of 41 (2%)
-–        new          3                 2d 8h (small sample)  1 of 3        –              0
+shop     production   41 (3.19 per week)  5h19m  2 of 41 (5%)  18m (small sample)  1 of 41 (2%)
+–        new          3                 2d7h (small sample)  1 of 3        –              0
 –        unused       none              –               –              –              –
 
 Time spent (median, p90)

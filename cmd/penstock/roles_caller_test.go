@@ -78,9 +78,12 @@ func (p *testCaller) expandPlaceholders(text string, r apiRequest, about resourc
 // hasApplyDenial reports whether a response to an apply request has a problem with a
 // definition that the caller may not apply.
 func hasApplyDenial(response []byte) bool {
-	var applied struct{ Problems []workflows.Problem }
-	return json.Unmarshal(response, &applied) == nil &&
-		slices.ContainsFunc(applied.Problems, func(p workflows.Problem) bool { return p.Code == "may-not-bring" })
+	var body struct {
+		Problems []workflows.Problem
+		Applied  struct{ Problems []workflows.Problem } // in an HTTP error
+	}
+	return json.Unmarshal(response, &body) == nil &&
+		slices.ContainsFunc(slices.Concat(body.Problems, body.Applied.Problems), func(p workflows.Problem) bool { return p.Code == "may-not-bring" })
 }
 
 // allowedOnBus sends a request on the bus and reports whether it was allowed.

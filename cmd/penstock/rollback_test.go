@@ -38,7 +38,7 @@ func shopPlan() events.RollbackPlan {
 	return events.RollbackPlan{ID: "plan-1", Environment: "production", Current: &history[1], Target: history[3], MayHold: true,
 		CommitsRemoved: new(1), Commits: []events.Commit{{Commit: history[1].Commit, Subject: "raise \x1b[2Jprices", Author: "ana"}},
 		Tasks:     []events.EnvironmentTask{{Run: "b2b2", State: "migrate", Kind: "sql", At: ago(time.Hour)}},
-		Approvals: []events.PlannedApproval{{State: "approve", Missing: []string{"1 more release-manager"}, Can: []string{"ana", "li"}}}}
+		Approvals: []events.PlannedApproval{{State: "approve", Missing: []string{"needs 1 approval from release-manager"}, Can: []string{"ana", "li"}}}}
 }
 
 // newFakeWithRollback returns a fake engine that plans and starts rollbacks and

@@ -258,7 +258,7 @@ func (w *lineWatcher) Write(p []byte) (int, error) {
 func TestDescribeEvent_CoversEveryType(t *testing.T) {
 	h := events.Happening{Run: runID, State: "build", Outcome: "failed", Kind: "build", Attempt: 2, By: "ana", Decision: "approved", Reason: "reason",
 		Reasons: []string{"reason"}, Missing: []string{"missing"}, RequestedBy: "ana", Authors: []string{"ana"}, Environment: "staging",
-		Channel: "releases", Text: "text", Runs: []string{runID}, Definitions: []string{"Workflow/release sha256:" + strings.Repeat("ab", 32)},
+		Channel: "releases", Text: "text", Roles: []string{"lead"}, Child: runID, Key: "shop", Flag: "banner", Runs: []string{runID}, Definitions: []string{"Workflow/release sha256:" + strings.Repeat("ab", 32)},
 		Error: &events.TaskError{Code: "code", Message: "message"}, Artifact: "sha256:" + strings.Repeat("cd", 32)}
 	for _, typ := range events.Types() {
 		text := describeEvent(typ, &h, render.Clock{})
