@@ -310,7 +310,7 @@ func TestInvalidEvents_AreRejectedWithReason(t *testing.T) {
 
 	for _, c := range []struct{ body, why string }{
 		{"\x00\xff nonsense", "not a CloudEvent in structured JSON"},
-		{`{"specversion":"0.3","id":"1","source":"shop","type":"com.example.simple"}`, `"specversion" is "0.3", want "1.0"`},
+		{`{"specversion":"0.3","id":"1","source":"shop","type":"com.example.simple"}`, `"specversion" is "0.3", but must be "1.0"`},
 		{`{"specversion":"1.0","id":"","source":"shop","type":"com.example.simple"}`, `attribute "id" is required`},
 		{`{"specversion":"1.0","id":"f1","source":"bank","type":"com.example.simple","data":{"change":"x"}}`, `publisher "shop" cannot use source "bank"`},
 		{`{"specversion":"1.0","id":"f2","source":"shop","type":"com.example.simple","data":{"change":"UPPER"}}`, "does not match the pattern"},

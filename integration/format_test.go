@@ -12,6 +12,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -271,6 +272,9 @@ func diffResponses(want, got any, path ...string) (out []string) {
 			return out
 		}
 		for _, k := range slices.Sorted(maps.Keys(w)) {
+			if k == "can" && w["what"] == events.WaitWindow && g[k] != nil { // sentences, not the usernames of an approval
+				continue
+			}
 			if _, there := g[k]; there || !isZeroJSON(w[k]) {
 				out = append(out, diffResponses(w[k], g[k], append(slices.Clone(path), k)...)...)
 			}
@@ -296,10 +300,17 @@ func diffResponses(want, got any, path ...string) (out []string) {
 
 func isZeroJSON(v any) bool { return v == nil || v == false || v == "" || v == 0.0 }
 
-// isMessageField reports whether path leads to human-readable text.
+// renderedPaths matches the other fields whose text is rendered on request: a run's
+// status line, why a user cannot approve, and the description of a definition change.
+var renderedPaths = regexp.MustCompile(`^(list \w+|runs \w+ run) short$| waiting \d+ people \d+ reason$|^audit/definitions changes \d+ meaning \d+ text$`)
+
+// isMessageField reports whether path leads to text that is rendered on request.
 func isMessageField(path []string) bool {
-	made := slices.Contains(path, "waiting") || slices.Contains(path, "why")
-	return made && slices.ContainsFunc(path, func(k string) bool {
+	if renderedPaths.MatchString(strings.Join(path, " ")) {
+		return true
+	}
+	explains := slices.Contains(path, "waiting") || slices.Contains(path, "why")
+	return explains && slices.ContainsFunc(path, func(k string) bool {
 		return slices.Contains([]string{"summary", "short", "missing", "cannot", "have", "next", "rule", "ended", "message"}, k)
 	})
 }
