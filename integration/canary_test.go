@@ -103,7 +103,7 @@ func TestCanary_RollsBackBadVersionAndReportsImpact(t *testing.T) {
 			t.Errorf("a %s version:\n%s", mode, out)
 		}
 	}
-	if out := release("better"); !strings.Contains(out, "succeeded") {
+	if out := release("better"); !strings.Contains(out, "Run succeeded") {
 		t.Errorf("a good version after the bad ones:\n%s", out)
 	}
 }

@@ -268,13 +268,13 @@ func TestConsole_StartWatchAndApproveRun(t *testing.T) {
 		ana.waitForText(line)
 	}
 	close(lines["build"])
-	ana.waitForText("It can be approved by marta.")
+	ana.waitForText("Eligible approvers: marta.")
 	ana.waitFor("window.mark")
 
 	// An author sees an explanation instead of the approve button.
 	ana.click(".pipe a[href*='state=approve']")
 	ana.click("#cannot summary")
-	ana.waitForText("ana wrote this change, and its authors may not approve it")
+	ana.waitForText("ana is an author of this change")
 	ana.waitFor("!document.querySelector('button[value=approve]')")
 
 	run := d.waitForEvent("run.started", 1).Run
@@ -282,12 +282,12 @@ func TestConsole_StartWatchAndApproveRun(t *testing.T) {
 	marta.click("button[value=approve]")
 	marta.click(".sent button[value=withdraw]")
 	marta.click("button[value=approve]")
-	marta.waitForText("State ship") // after the 10-second undo delay
+	marta.waitFor("/the told task/.test(document.querySelector('.say strong').textContent)") // after the 10-second undo delay
 
 	// Changes made while the page is disconnected appear after it reconnects.
 	ana.waitFor("window.mark = true")
 	proxy.disconnect()
-	ana.waitForText("No connection. This page may be old")
+	ana.waitForText("Disconnected. This page may be out of date")
 	close(lines["ship"])
 	d.waitForEvent("run.finished", 1)
 	proxy.closed.Store(false)
@@ -352,9 +352,9 @@ func TestConsole_RollbackNeedsSecondApprover(t *testing.T) {
 	ana.waitForText("prices are wrong")
 	ana.click("button[value=approve]")
 
-	marta.waitForText("An earlier version runs here") // after the 10-second undo delay
+	marta.waitForText("An earlier version is live") // after the 10-second undo delay
 	marta.waitFor("window.mark && /Live.*rollback/s.test(document.querySelector('#history li').innerText)")
-	marta.waitFor("document.getElementById('told').textContent.includes('An earlier version runs here')") // for screen readers
+	marta.waitFor("document.getElementById('told').textContent.includes('An earlier version is live')") // for screen readers
 	if now := d.waitForEvent("environment.deployed", 3); now.Artifact != "one" {
 		t.Errorf("after the rollback %s is deployed", now.Artifact)
 	}

@@ -141,7 +141,7 @@ spec:
 			t.Errorf("%s: partitions are stopped: %s", when, status)
 		}
 		for _, id := range ended {
-			if got := a.runCLI("get", id) + a.runCLI("why", id); strings.Count(got, "succeeded") < 2 {
+			if got := a.runCLI("get", id) + a.runCLI("why", id); strings.Count(got, "Succeeded") < 2 {
 				t.Errorf("%s: of a run that has succeeded it says %s", when, got)
 			}
 			a.runCLI("audit", "verify", id)
@@ -155,7 +155,7 @@ spec:
 		worker.Env, worker.Dir = append(os.Environ(), a.env...), a.data
 		requireNoError(t, worker.Start())
 		a.runCLI("watch", waiting[i], "--timeout", "1m")
-		if got := a.runCLI("get", waiting[i]); !strings.Contains(got, "succeeded") {
+		if got := a.runCLI("get", waiting[i]); !strings.Contains(got, "Succeeded") {
 			t.Errorf("%s: a task that nobody had taken: %s", when, got)
 		}
 		_ = worker.Process.Kill()

@@ -72,7 +72,7 @@ func TestRollbackPage_CommandsWork(t *testing.T) {
 	bad := strings.TrimSpace(d.runScript("penstock history production -o json | jq -r '.deployments[0].artifact[:19]'"))
 	prints("penstock rollback production --dry-run", "Commits removed:  1", "release v2")
 	deployed("production", "v1 v2")
-	prints(docsSnippet(t, page, "sh rollback", 0), "run succeeded")
+	prints(docsSnippet(t, page, "sh rollback", 0), "Run succeeded")
 	deployed("production", "v1 v2 v1")
 	deployed("staging", "v1 v2")
 	prints(docsSnippet(t, page, "sh compare", 0), "1 commit behind staging")
@@ -84,12 +84,12 @@ func TestRollbackPage_CommandsWork(t *testing.T) {
 	prints(run+" || echo exit $?", "marked_bad", "exit 7")
 	prints(mark[2]+"\n"+mark[1], "no artifacts are marked")
 
-	prints(docsSnippet(t, page, "sh restart", 0), "run succeeded")
+	prints(docsSnippet(t, page, "sh restart", 0), "Run succeeded")
 	deployed("production", "v1 v2 v1 v1")
 
 	release("v3")
 	hold := strings.Split(docsSnippet(t, page, "sh hold", 0), "\n")
-	prints("penstock watch $("+hold[0]+" -o json | jq -r .run); penstock environments", "run succeeded", "held by admin")
+	prints("penstock watch $("+hold[0]+" -o json | jq -r .run); penstock environments", "Run succeeded", "held by admin")
 	deployed("production", "v1 v2 v1 v1 v3 v1")
 	d.runScript(hold[1])
 }
