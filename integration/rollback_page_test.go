@@ -89,7 +89,7 @@ func TestRollbackPage_CommandsWork(t *testing.T) {
 
 	release("v3")
 	hold := strings.Split(docsSnippet(t, page, "sh hold", 0), "\n")
-	prints("penstock watch $("+hold[0]+" -o json | jq -r .run); penstock environments", "Run succeeded", "held by admin")
+	prints("penstock watch $("+hold[0]+" -o json | jq -r .run); penstock environments", "Run succeeded", "admin put it on hold")
 	deployed("production", "v1 v2 v1 v1 v3 v1")
 	d.runScript(hold[1])
 }
