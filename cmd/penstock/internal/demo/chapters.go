@@ -55,6 +55,7 @@ func (s *walkthrough) approveFirstCommit(ctx context.Context) {
 		run = s.promptForDecision(ctx, run)
 	}
 	s.approveAs(ctx, run, "marta", "li")
+	s.narrator.printStep("production has no traffic yet, so the canary's samples are expected to find no requests", "")
 	for _, step := range s.awaitFinalState(ctx, run, "released").Path {
 		if step.State == "production" {
 			s.productionURL, _ = step.Outputs["url"].(string)

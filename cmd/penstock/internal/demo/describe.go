@@ -37,7 +37,7 @@ func describeEvent(h decodedEvent) (what, command string, ok bool) {
 	if result != "" {
 		text += ": " + result
 	}
-	return fmt.Sprintf("%-11s %s", label, text), command, true
+	return fmt.Sprintf("%-15s %s", label, text), command, true
 }
 
 // describeTaskResult summarizes the outputs of a task that finished without an error.

@@ -40,7 +40,7 @@ spec:
           with: {artifact: '${{ build.digest }}'}
           timeout: 5m
       gate:                                   # CEL rules over their results
-        - {name: tests, require: test.passed > 0 && test.failed == 0, message: '${{ test.failed }} tests failed'}
+        - {name: tests, require: test.passed > 0 && test.failed == 0, message: '${{ test.failed }} failed'}
         - {name: vulnerabilities, require: scan.critical == 0, message: '${{ scan.critical }} critical findings'}
       next: staging
       onFail: stopped
