@@ -15,9 +15,9 @@ const (
 	ActionPause          = "pause"          // VerbPause
 	ActionResume         = "resume"         // VerbResume
 	ActionRetry          = "retry"          // VerbRetry, from one of RunView.RetryFrom
-	ActionBreakGlass     = "breakGlass"     // VerbBreakGlass, for one of RunView.Overridable
+	ActionBreakGlass     = "breakGlass"     // VerbBreakGlass, for one of RunView.Overridable; listed only while the run waits to enter an environment
 	ActionReview         = "review"         // VerbReview
 )
 
 // Allows reports whether action is one of the run's Actions.
-func (r *RunView) Allows(action string) bool { return slices.Contains(r.Actions, action) }
+func (r RunView) Allows(action string) bool { return slices.Contains(r.Actions, action) }

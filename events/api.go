@@ -712,6 +712,8 @@ type OwnerNamed struct {
 type Meaning struct {
 	Text   string `json:"text"`             // description, such as "Workflow release, approve: quorum lowered from 2 × lead to 1 × lead"
 	Weaker bool   `json:"weaker,omitempty"` // whether the change allows something that was blocked before
+	Kind   string `json:"kind,omitempty"`   // kind of the document that changed; omitted if the text is not about one document
+	Name   string `json:"name,omitempty"`   // name of that document; omitted for Roles, which are merged
 }
 
 // Definition is an active definition document.

@@ -49,14 +49,14 @@ func TestParse_RejectsInvalidEvents(t *testing.T) {
 		`{"specversion":"1.0"}`:              `attribute "type" is required`,
 		`{"specversion":"1.0","id":1,"source":"s","type":"t"}`:                                                      `"id" must be a string`,
 		`{"specversion":"1.0","id":"1","source":"s","type":"t","time":"now"}`:                                       "RFC 3339",
-		`{"specversion":"1.0","id":"1","source":"s","type":"t","Bad-Name":"x"}`:                                     "lower-case",
-		`{"specversion":"1.0","id":"1","source":"s","type":"t","data":1,"data_base64":""}`:                          "exclude each other",
+		`{"specversion":"1.0","id":"1","source":"s","type":"t","Bad-Name":"x"}`:                                     "lowercase",
+		`{"specversion":"1.0","id":"1","source":"s","type":"t","data":1,"data_base64":""}`:                          "cannot both be set",
 		`{"specversion":"1.0","id":"1","source":"s","type":"t","data_base64":"e"}`:                                  "base64",
 		`{"specversion":"1.0","id":"1","source":":%","type":"t"}`:                                                   "URI reference",
-		`{"specversion":"1.0","id":"1","source":"s","type":"t","data":"` + strings.Repeat("x", MaxEventSize) + `"}`: "at most",
-		`{"specversion":"1.0","id":"1","source":"s","type":"` + strings.Repeat("t", MaxType+1) + `"}`:               `"type" has 256 bytes, at most 255`,
-		`{"specversion":"1.0","id":"` + strings.Repeat("i", MaxName+1) + `","source":"s","type":"t"}`:               `"id" has 1025 bytes`,
-		`{"specversion":"1.0","id":"1","source":"` + strings.Repeat("s", MaxName+1) + `","type":"t"}`:               `"source" has 1025 bytes`,
+		`{"specversion":"1.0","id":"1","source":"s","type":"t","data":"` + strings.Repeat("x", MaxEventSize) + `"}`: "the maximum is",
+		`{"specversion":"1.0","id":"1","source":"s","type":"` + strings.Repeat("t", MaxType+1) + `"}`:               `"type" is 256 bytes long; the maximum is 255`,
+		`{"specversion":"1.0","id":"` + strings.Repeat("i", MaxName+1) + `","source":"s","type":"t"}`:               `"id" is 1025 bytes long`,
+		`{"specversion":"1.0","id":"1","source":"` + strings.Repeat("s", MaxName+1) + `","type":"t"}`:               `"source" is 1025 bytes long`,
 	} {
 		if _, err := Parse(nil, []byte(body)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.80s: %v, want %q in it", body, err, want)

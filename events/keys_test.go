@@ -14,10 +14,10 @@ func TestKeysOnce_ReportsDuplicateKey(t *testing.T) {
 		}
 	}
 	for twice, want := range map[string]string{
-		`{"a":1,"b":2,"a":1}`:                                `line 1: the key "a" is there twice; take one out`,
-		"{\"x\":[{\"b\":{},\n\"to\":{\"c\":1},\n\"to\":2}]}": `line 3: the key "to" is there twice; take one out`,
-		`{"a\"":1,"b":{"z":1},"\u0061\"":2}`:                 `line 1: the key "a\"" is there twice; take one out`,
-		`{"x":{"x":1,"x":1},"y":1,"y":1}`:                    `line 1: the key "x" is there twice; take one out`,
+		`{"a":1,"b":2,"a":1}`:                                `line 1: duplicate key "a"; remove one`,
+		"{\"x\":[{\"b\":{},\n\"to\":{\"c\":1},\n\"to\":2}]}": `line 3: duplicate key "to"; remove one`,
+		`{"a\"":1,"b":{"z":1},"\u0061\"":2}`:                 `line 1: duplicate key "a\""; remove one`,
+		`{"x":{"x":1,"x":1},"y":1,"y":1}`:                    `line 1: duplicate key "x"; remove one`,
 	} {
 		if err := events.KeysOnce([]byte(twice)); err == nil || err.Error() != want {
 			t.Errorf("%s: %v, want %s", twice, err, want)

@@ -116,8 +116,10 @@ type EnvironmentTask struct {
 // PlannedApproval is an approval that a rollback or restart will request.
 type PlannedApproval struct {
 	State   string   `json:"state"`         // the state that requests it
-	Missing []string `json:"missing"`       // what it needs, such as "2 more release-manager"
-	Can     []string `json:"can,omitempty"` // who can approve
+	Missing []string `json:"missing"`       // what it needs, such as "needs 2 approvals from release-manager"
+	Can     []string `json:"can,omitempty"` // who can approve, for display
+	// People lists every known user and group, and whether each can approve.
+	People []PersonView `json:"people,omitempty"`
 }
 
 // ArtifactView is one artifact of a version.

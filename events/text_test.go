@@ -38,7 +38,7 @@ func TestText_DecodesEncodings(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, err := events.Text([]byte("{\n\"name\": \"J\xfcrgen\"}")); !strings.Contains(err.Error(), "line 2 has the byte 0xFC") {
+	if _, err := events.Text([]byte("{\n\"name\": \"J\xfcrgen\"}")); !strings.Contains(err.Error(), "line 2 contains the byte 0xFC") {
 		t.Error(err)
 	}
 }
@@ -76,7 +76,7 @@ func TestDecodeJSON_SyntaxErrorHasLineNumber(t *testing.T) {
 		"{\n  \"a\": 1,\n}":                 "line 3: invalid character '}'",
 		"{\n  \"a\": 12345678901234567,\n}": "line 3: invalid character '}'",
 		"{]":                                "invalid character ']'",
-		" \n\n":                             "there is no text in it",
+		" \n\n":                             "the input is empty",
 	} {
 		var v any
 		if err := events.DecodeJSON([]byte(text), &v); err == nil || !strings.HasPrefix(err.Error(), want) {

@@ -184,7 +184,7 @@ func TestRunLifecycle_OverHTTP(t *testing.T) {
 	s.send("admin", "POST /v1/definitions", applyRequestBody(releaseYAML), 200, nil)
 	more := strings.Replace(applyRequestBody("apiVersion: penstock/v1\nkind: Roles\nmetadata: {name: more}\nspec: {roles: {release-manager: {users: [nobody]}}}\n"), "{", `{"noWeaker":true,`, 1)
 	s.send("admin", "POST /v1/definitions", more, 422, &p)
-	if !strings.Contains(p.Detail, "role release-manager: gained the member nobody") {
+	if !strings.Contains(p.Detail, "role release-manager: member nobody added") {
 		t.Errorf("a change that weakens is refused with %+v", p)
 	}
 	var defs events.Definitions

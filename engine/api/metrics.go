@@ -74,7 +74,7 @@ var (
 	descPartitions        = prometheus.NewDesc("penstock_partitions", "Partitions that this engine owns.", nil, nil)
 	descPartitionsStopped = prometheus.NewDesc("penstock_partitions_stopped", "Stopped partitions of this engine.", nil, nil)
 	descReplayMismatches  = prometheus.NewDesc("penstock_partitions_differ", "Partitions of this engine with a decision that replays to a different result.", nil, nil)
-	descClockHeld         = prometheus.NewDesc("penstock_clock_held", "1 while timers are suspended because a clock jumped.", nil, nil)
+	descClockHeld         = prometheus.NewDesc("penstock_clock_held", "1 while timers are paused because a clock jumped.", nil, nil)
 	descWorkers           = prometheus.NewDesc("penstock_workers", "Live workers by task kind. Kinds without workers have no series.", []string{"kind"}, nil)
 )
 

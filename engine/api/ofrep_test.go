@@ -79,15 +79,15 @@ func TestOFREP_Evaluate(t *testing.T) {
 		{"t-client", evaluateOne + "new-checkout", `{"context":{"targetingKey":"ana"}}`, 200, `{"key":"new-checkout","value":true,"variant":"on","reason":"SPLIT"}`},
 		{"t-client", evaluateOne + "new-checkout", `{"context":{"targetingKey":"ben"}}`, 200, `{"key":"new-checkout","value":false,"variant":"off","reason":"SPLIT"}`},
 		{"t-client", evaluateOne + "new-checkout", `{"context":{"targetingKey":"ben","plan":"beta"}}`, 200, `{"key":"new-checkout","value":true,"variant":"on","reason":"TARGETING_MATCH"}`},
-		{"t-client", evaluateOne + "new-checkout", `{"context":{}}`, 400, `{"key":"new-checkout","errorCode":"TARGETING_KEY_MISSING","errorDetails":"50 % of the users get new-checkout, and without a targetingKey nobody knows who asks"}`},
+		{"t-client", evaluateOne + "new-checkout", `{"context":{}}`, 400, `{"key":"new-checkout","errorCode":"TARGETING_KEY_MISSING","errorDetails":"a targetingKey is required: 50% of users get new-checkout"}`},
 		{"t-client", evaluateOne + "new-checkout", `{"context":{"targetingKey":7}}`, 400, `{"key":"new-checkout","errorCode":"INVALID_CONTEXT","errorDetails":"targetingKey must be a string, not 7"}`},
 		{"t-client", evaluateOne + "banner", `{"context":`, 400, `{"key":"banner","errorCode":"PARSE_ERROR","errorDetails":"the request must have the form {\"context\": {…}}: unexpected end of JSON input"}`},
 		{"t-client", evaluateOne + "banner", `{"context":{"a":"` + strings.Repeat("x", maxContextBytes) + `"}}`, 400, `{"key":"banner","errorCode":"INVALID_CONTEXT","errorDetails":"the context is larger than 65536 bytes"}`},
-		{"t-client", evaluateOne + "baner", `{}`, 404, `{"key":"baner","errorCode":"FLAG_NOT_FOUND","errorDetails":"there is no flag baner"}`},
+		{"t-client", evaluateOne + "baner", `{}`, 404, `{"key":"baner","errorCode":"FLAG_NOT_FOUND","errorDetails":"flag baner not found"}`},
 		{"t-client", "POST /flags/prod/ofrep/v1/evaluate/flags/banner", `{}`, 404, `{"key":"banner","errorCode":"FLAG_NOT_FOUND","errorDetails":"environment \"prod\" not found"}`},
 		{"t-live", "POST /flags/live/ofrep/v1/evaluate/flags/banner", `{}`, 200, `{"key":"banner","value":true,"variant":"on","reason":"STATIC"}`}, // a former name
 		{"t-client", evaluateAll, `{"context":{}}`, 200, `{"flags":[{"key":"banner","value":true,"variant":"on","reason":"STATIC"},` +
-			`{"key":"new-checkout","errorCode":"TARGETING_KEY_MISSING","errorDetails":"50 % of the users get new-checkout, and without a targetingKey nobody knows who asks"}]}`},
+			`{"key":"new-checkout","errorCode":"TARGETING_KEY_MISSING","errorDetails":"a targetingKey is required: 50% of users get new-checkout"}]}`},
 	} {
 		w := doRequest(t, h, c.token, c.route, c.body)
 		if got := strings.TrimSpace(w.Body.String()); w.Code != c.status || got != c.want {

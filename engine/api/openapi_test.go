@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unicode"
+
+	"github.com/penstock-cd/penstock/events"
 )
 
 // fetchOpenAPI returns the served OpenAPI document as plain JSON.
@@ -216,6 +219,17 @@ func TestOpenAPI_MarksPublicRoutes(t *testing.T) {
 			if want := slices.Contains(publicRoutes, route) || route == "GET /metrics"; free != want {
 				t.Errorf("%s: without a token %t, want %t", route, free, want)
 			}
+		}
+	}
+}
+
+func TestOpenAPI_ListsEveryWaitKind(t *testing.T) {
+	schemas := fetchOpenAPI(t)["components"].(map[string]any)["schemas"].(map[string]any)
+	what := schemas["WaitReason"].(map[string]any)["properties"].(map[string]any)["what"].(map[string]any)
+	words := strings.FieldsFunc(what["description"].(string), func(r rune) bool { return !unicode.IsLetter(r) })
+	for _, kind := range events.WaitKinds() {
+		if !slices.Contains(words, kind) {
+			t.Errorf("the description of WaitReason.what omits %s", kind)
 		}
 	}
 }

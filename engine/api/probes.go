@@ -53,7 +53,7 @@ func formatEngines(engines []events.EngineInfo) string {
 			fmt.Fprintf(&b, "engine %s: partition %d is running, but a decision replays to a different result: %s\n", e.Instance, p.Partition, p.Reason)
 		}
 		if e.Clock != "" {
-			fmt.Fprintf(&b, "engine %s: timers are suspended: %s\n", e.Instance, e.Clock)
+			fmt.Fprintf(&b, "engine %s: %s\n", e.Instance, e.Clock)
 		}
 	}
 	return b.String()

@@ -185,7 +185,7 @@ func TestInvalidRequests_NeverReachService(t *testing.T) {
 		{"POST /v1/runs", `{"workflow":`, 400, ""},
 		{"POST /v1/runs", `{}`, 422, "body: expected required property workflow"},
 		{"POST /v1/runs", `{"workflow":"x","input":{}}`, 422, "body.input"},
-		{"POST /v1/runs", `{"workflow":"x","inputs":{"to":"a","to":"b"}}`, 400, `the key "to" is there twice`},
+		{"POST /v1/runs", `{"workflow":"x","inputs":{"to":"a","to":"b"}}`, 400, `duplicate key "to"`},
 		{"POST /v1/runs", `{"workflow":7}`, 422, "body.workflow"},
 		{"POST /v1/runs/r1/approve", ``, 400, "body"},
 		{"POST /v1/runs/r1/approve", `{"comment":"x"}`, 422, "required property content"},

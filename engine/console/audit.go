@@ -18,6 +18,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/internal/service"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/events/sheet"
 )
 
@@ -91,7 +92,7 @@ func auditLogPage(v *userRequest) page {
 func (b *auditBody) loadEntries(v *userRequest, q events.ReadAudit) {
 	forEachAuditPage(v, q, func(part []events.AuditEntry) {
 		for _, e := range part {
-			b.Entries = append(b.Entries, auditEntry{e, describeAuditAction(e), formatAuditFields(e.What), false})
+			b.Entries = append(b.Entries, auditEntry{e, describeAuditAction(e), formatAuditFields(e), false})
 		}
 		if n := len(b.Entries); n > maxAuditEntries {
 			b.Entries, b.More = b.Entries[n-maxAuditEntries:], true
@@ -116,43 +117,48 @@ func forEachAuditPage(v *userRequest, q events.ReadAudit, fn func([]events.Audit
 // shown unchanged.
 var auditActionText = map[string]string{
 	events.VerbApply:       "changed definitions",
-	events.VerbOwner:       "named the owner of the installation",
-	events.VerbAuthAdd:     "made a credential",
+	events.VerbOwner:       "set the installation's owner",
+	events.VerbAuthAdd:     "created a credential",
 	events.VerbAuthRenew:   "renewed a credential",
 	events.VerbAuthRevoke:  "revoked a credential",
-	events.VerbEnvHold:     "held an environment",
-	events.VerbEnvUnhold:   "lifted a hold",
-	events.VerbEnvFree:     "freed a lock",
-	events.VerbFlagOff:     "switched off a flag",
-	events.VerbFlagOn:      "switched on a flag",
-	events.VerbBreakGlass:  "broke the glass",
-	events.VerbReview:      "reviewed broken glass",
-	events.VerbBackup:      "made a copy of everything",
-	events.VerbExport:      "exported the evidence of a run",
+	events.VerbEnvHold:     "placed a hold",
+	events.VerbEnvUnhold:   "removed a hold",
+	events.VerbEnvFree:     "unlocked an environment",
+	events.VerbFlagOff:     "turned off a flag",
+	events.VerbFlagOn:      "turned on a flag",
+	events.VerbBreakGlass:  "used an emergency override",
+	events.VerbReview:      "reviewed an emergency override",
+	events.VerbBackup:      "created a backup",
+	events.VerbExport:      "exported a run's evidence",
 	events.VerbAuditLog:    "read the audit log",
-	events.VerbAuditReport: "read the report for auditors",
-	events.VerbClockAccept: "accepted the clock",
+	events.VerbAuditReport: "read the audit report",
+	events.VerbClockAccept: "accepted a clock change",
 	events.VerbEndSession:  "ended a session",
-	events.VerbSignInLink:  "made a link to sign in",
+	events.VerbSignInLink:  "created a sign-in link",
 	"session.begin":        "signed in",
 }
 
 func describeAuditAction(e events.AuditEntry) string {
 	switch {
 	case e.Kind == "epoch" || e.Kind == "loss":
-		return "let a partition go on after a loss"
+		return "resumed a partition after data loss"
+	case e.Code == events.CodeDenied:
+		return "was denied " + e.Verb
 	case e.Status != events.StatusApplied && e.Status != events.StatusAlready:
-		return "was refused " + e.Verb
+		return "made a rejected " + e.Verb + " request"
 	}
 	return cmp.Or(auditActionText[e.Verb], e.Verb)
 }
 
 // formatAuditFields formats the fields of a JSON request for display, omitting IDs
 // and digests.
-func formatAuditFields(request string) string {
+func formatAuditFields(e events.AuditEntry) string {
 	var fields map[string]any
-	if json.Unmarshal([]byte(request), &fields) != nil {
-		return request
+	if json.Unmarshal([]byte(e.What), &fields) != nil {
+		return e.What
+	}
+	if note, ok := service.DecodeApplyNote(e.What); ok && e.Verb == events.VerbApply && fields != nil {
+		setNotedDocuments(fields, note)
 	}
 	var parts []string
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
@@ -165,7 +171,6 @@ func formatAuditFields(request string) string {
 			var items []string
 			for _, item := range value {
 				if text, ok := item.(string); ok {
-					text, _, _ = strings.Cut(text, " sha256:")
 					items = append(items, text)
 				}
 			}
@@ -173,6 +178,25 @@ func formatAuditFields(request string) string {
 		}
 	}
 	return strings.Join(parts, " · ")
+}
+
+// setNotedDocuments replaces the lists of documents in the fields of a note with
+// their names.
+func setNotedDocuments(fields map[string]any, note service.ApplyNote) {
+	for _, name := range []string{"changed", "removed", "documents"} {
+		delete(fields, name)
+	}
+	for _, d := range note.Documents {
+		name := "changed"
+		if d.Removed {
+			name = "removed"
+		}
+		listed, _ := fields[name].([]any)
+		fields[name] = append(listed, d.Path())
+	}
+	if note.Omitted > 0 {
+		fields["omitted"] = render.Count(note.Omitted, "more definition")
+	}
 }
 
 // reviewOverride records the user's review of an emergency override.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/engine/env"
-	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -67,7 +67,7 @@ func (c *windowCalendar) addDayBars(w *workflows.Windows, x float64, from, to ti
 		class := "f-water"
 		if !window.Open {
 			class = "f-well"
-			if strings.HasPrefix(window.Reason, record.Frozen) {
+			if window.Closure.Kind == events.ClosedByFreeze {
 				class = "f-still"
 			}
 		}

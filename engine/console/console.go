@@ -20,10 +20,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net/http"
-	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/klauspost/compress/gzhttp"
 
@@ -31,6 +28,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/service"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // Service handles API requests. *service.Service implements it.
@@ -231,13 +229,5 @@ func httpErrorf(status int, format string, args ...any) error {
 
 // toSentence capitalizes s and adds a period if it has no final punctuation.
 func toSentence(s string) string {
-	first, size := utf8.DecodeRuneInString(s)
-	if size == 0 {
-		return ""
-	}
-	s = string(unicode.ToUpper(first)) + s[size:]
-	if !strings.ContainsAny(s[len(s)-1:], ".!?") {
-		s += "."
-	}
-	return s
+	return render.Sentence(render.Capitalize(s))
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // doraBody is the data for the DORA metrics page.
@@ -110,9 +111,9 @@ func formatSpanMetric(s events.Span) (value, unit, note string) {
 	case s.Of == 0:
 		return "–", "", ""
 	case s.Few:
-		return "–", "not enough data", "only " + pluralize(s.Of, "sample", "samples")
+		return "–", "not enough data", "only " + render.Count(s.Of, "sample")
 	}
-	return formatMedian(s), "median", "p90: " + formatDuration(time.Duration(s.Slow)*time.Second)
+	return formatMedian(s), "median", "p90: " + render.Duration(time.Duration(s.Slow)*time.Second)
 }
 
 func formatMedian(s events.Span) string { return formatSpanValue(s, s.Median) }
@@ -123,7 +124,7 @@ func formatSpanValue(s events.Span, seconds int64) string {
 	if s.Of == 0 {
 		return "–"
 	}
-	return formatDuration(time.Duration(seconds) * time.Second)
+	return render.Duration(time.Duration(seconds) * time.Second)
 }
 
 // Dimensions of a weekly chart.
@@ -159,7 +160,7 @@ func (b *doraBody) buildTimeBreakdown() {
 	for _, t := range b.Time {
 		for _, p := range []part{{"f-people", "waiting for approval", t.People.Median}, {"f-still", "queued", t.Queue.Median}, {"f-water", "running", t.Tasks.Median}} {
 			if p.seconds > 0 {
-				p.text = fmt.Sprintf("%s %s: %s, %s", t.Workflow, t.State, formatDuration(time.Duration(p.seconds)*time.Second), p.text)
+				p.text = fmt.Sprintf("%s %s: %s, %s", t.Workflow, t.State, render.Duration(time.Duration(p.seconds)*time.Second), p.text)
 				parts = append(parts, p)
 				b.Whole += p.seconds
 			}

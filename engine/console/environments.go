@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
@@ -127,7 +126,7 @@ func (p environmentInfo) Door() badge {
 		return badge{"check", "Open", "good"}
 	case len(p.Holds) > 0:
 		return badge{"hold", "Held", "still"}
-	case strings.HasPrefix(p.Closed, record.Frozen):
+	case p.Closure != nil && p.Closure.Kind == events.ClosedByFreeze:
 		return badge{"snow", "Frozen", "still"}
 	}
 	return badge{"clock", "Closed", "still"}
@@ -135,9 +134,12 @@ func (p environmentInfo) Door() badge {
 
 // Why returns the reason that the environment is closed to deployments.
 func (p environmentInfo) Why() string {
-	_, why, found := strings.Cut(p.Closed, ": ")
-	if !found {
-		why = p.Closed
+	switch c := p.Closure; {
+	case c == nil:
+		return p.Closed
+	case c.Kind == events.ClosedByFreeze: // the badge already says that it is frozen
+		return c.Reason
+	default:
+		return render.Closure(*c)
 	}
-	return why
 }

@@ -48,7 +48,7 @@ func assertPageShows(t *testing.T, w *httptest.ResponseRecorder, texts ...string
 func TestEnvironments_GridByLabels(t *testing.T) {
 	t.Parallel()
 	f := withDefinitions(fakeService{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{
-		{Name: "a-prod", Open: true, Artifact: "sha256:aa", Run: "r1", Deployed: &events.DeploymentView{Title: "new prices", StartedBy: "ana"}}, {Name: "a-test", Closed: "held by li: upgrade", Holds: []events.HoldView{{By: "li"}}}, {Name: "plain", Open: true, Drift: "nothing runs"}}}},
+		{Name: "a-prod", Open: true, Artifact: "sha256:aa", Run: "r1", Deployed: &events.DeploymentView{Title: "new prices", StartedBy: "ana"}}, {Name: "a-test", Closure: &events.Closure{Kind: events.ClosedByHold, By: "li", Reason: "upgrade"}, Holds: []events.HoldView{{By: "li"}}}, {Name: "plain", Open: true, Drift: "nothing runs"}}}},
 		newDefinitionText("Environment", "a-prod", "metadata: {name: a-prod, labels: {service: a, stage: production}}\nspec: {promotesFrom: a-test}"),
 		newDefinitionText("Environment", "a-test", "metadata: {name: a-test, labels: {service: a, stage: testing}}\nspec: {}"),
 		newDefinitionText("Environment", "plain", "metadata: {name: plain}\nspec: {}"))
@@ -77,7 +77,7 @@ func TestEnvironment_ShowsHistoryAndRequirements(t *testing.T) {
 	t.Parallel()
 	w := httpGet(newTestConsole(fakeWithShopEnvironment(nil)), "marta's", "/environments/shop")
 	assertPageShows(t, w, "Drift detected: 1 of 2 instances healthy", "An earlier version is live", "A restart is due", "3 commits behind staging",
-		"Live", "fourth", "rollback", "Rolled back", "third", "li marked sha256:cccc as bad: loses orders", "Clear mark", "Replaced", "second", "2 h 0 min", "/rollback?to=d2", "Mark as bad…",
+		"Live", "fourth", "rollback", "Rolled back", "third", "li marked sha256:cccc as bad: loses orders", "Clear mark", "Replaced", "second", "2h", "/rollback?to=d2", "Mark as bad…",
 		"Frozen from 2026-12-18 to 2027-01-04: year end", "four eyes", "size(approvals) &gt; 1", "scanned", "policy all", "You can place and lift holds", "people.yaml:3")
 	if n := strings.Count(w.Body.String(), "/rollback?to="); n != 1 {
 		t.Errorf("%d rollbacks are offered, but the other versions are live or marked", n)

@@ -44,7 +44,7 @@ var activityBadges = map[string]badge{
 func runBadge(r events.RunView) badge {
 	switch {
 	case r.Status == run.StatusDone:
-		return cmp.Or(outcomeBadges[r.Outcome], badge{"flag", r.Outcome, "still"})
+		return cmp.Or(outcomeBadges[r.Outcome], badge{"flag", render.OutcomeLabel(r.Outcome), "still"})
 	case r.You:
 		return badge{"person", "Needs you", "people"}
 	case r.Doing == "" && r.Status == run.StatusWaiting:
@@ -53,37 +53,17 @@ func runBadge(r events.RunView) badge {
 	return cmp.Or(activityBadges[r.Doing], activityBadges[events.DoingWorking])
 }
 
-// statusReason returns a one-line explanation of a run's status. For an approval, it
-// names the roles that still have to approve.
+// statusReason returns a one-line explanation of a run's status. If a run ended
+// with a message of its own, that is all, because the badge shows the outcome.
 func statusReason(r events.RunView) string {
-	if _, cause, ok := strings.Cut(r.Short, ": "); ok && r.Status == run.StatusDone {
-		return cause // the badge already shows the outcome
-	}
-	missing := describeMissingApprovers(r.Seats)
-	if missing == "" {
+	end := r.End
+	switch {
+	case end == nil:
 		return cmp.Or(r.Short, r.State)
+	case end.Message == "" || end.Cause == events.EndedByCancel || end.Cause == events.EndedByState:
+		return render.End(r.Outcome, *end)
 	}
-	reason := "needs " + missing
-	if len(r.SeatsFor) > 0 {
-		reason += " for " + joinList(truncateList(r.SeatsFor, 3), "and")
-	}
-	return reason
-}
-
-// describeMissingApprovers describes the approvals that a quorum still needs, such
-// as "2 more release-managers".
-func describeMissingApprovers(seats []events.SeatView) string {
-	var missing []string
-	for _, s := range seats {
-		role := s.Role
-		if s.Count-s.Taken > 1 && !strings.HasSuffix(role, "s") {
-			role += "s"
-		}
-		if s.Taken < s.Count {
-			missing = append(missing, fmt.Sprint(s.Count-s.Taken, " more ", role))
-		}
-	}
-	return joinList(missing, "and")
+	return end.Message
 }
 
 // maxProgressSegments is the maximum number of segments in a run's compact progress
@@ -116,7 +96,7 @@ var templateFuncs = template.FuncMap{
 	"since":    func(t time.Time) template.HTML { return relativeTimeHTML("since", t) },
 	"until":    func(t time.Time) template.HTML { return relativeTimeHTML("until", t) },
 	"clock":    localTimeHTML,
-	"took":     formatDuration,
+	"took":     render.Duration,
 	"short":    shortID,
 	"pips":     progressSegments,
 	"look":     runBadge,
@@ -136,12 +116,15 @@ var templateFuncs = template.FuncMap{
 		first, _ := utf8.DecodeRuneInString(name)
 		return string(unicode.ToUpper(first))
 	},
-	"plural": pluralize,
+	"count":  render.Count,
+	"plural": countWithVerb,
 	"said":   describeDecision,
 	"mark":   render.Mark,
 }
 
-func pluralize(n int, one, many string) string {
+// countWithVerb is like render.Count for a phrase whose verb agrees with the number,
+// such as "1 run is" or "2 runs are".
+func countWithVerb(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
 	}
@@ -169,30 +152,16 @@ func iconHTML(name string) template.HTML {
 var relativeTimePattern = regexp.MustCompile(`(<time data-(?:since|until)="[^"]*">)[^<]*`)
 
 // relativeTimeHTML returns a time element that shows the time elapsed since t or
-// remaining until t. direction is "since" or "until".
+// remaining until t. direction is "since" or "until". static/console.js updates it
+// in the format of render.Duration.
 func relativeTimeHTML(direction string, t time.Time) template.HTML {
-	return template.HTML(fmt.Sprintf(`<time data-%s="%s">%s</time>`, direction, t.UTC().Format(time.RFC3339), formatDuration(time.Since(t).Abs())))
+	return template.HTML(fmt.Sprintf(`<time data-%s="%s">%s</time>`, direction, t.UTC().Format(time.RFC3339), render.Duration(time.Since(t).Abs().Truncate(time.Second))))
 }
 
 // localTimeHTML returns a time element that the browser converts to its own time
 // zone.
 func localTimeHTML(t time.Time) template.HTML {
-	return template.HTML(fmt.Sprintf(`<time data-at="%s">%s</time>`, t.UTC().Format(time.RFC3339), t.UTC().Format("2 Jan 15:04 UTC")))
-}
-
-// formatDuration formats d for display. static/console.js must use the same format
-// when it updates relative times.
-func formatDuration(d time.Duration) string {
-	s := int(d / time.Second)
-	switch {
-	case s < 60:
-		return fmt.Sprintf("%d s", s)
-	case s < 3600:
-		return fmt.Sprintf("%d min", s/60)
-	case s < 48*3600:
-		return fmt.Sprintf("%d h %d min", s/3600, s/60%60)
-	}
-	return fmt.Sprintf("%d days", s/86400)
+	return template.HTML(fmt.Sprintf(`<time data-at="%s">%s</time>`, t.UTC().Format(time.RFC3339), t.UTC().Format("Jan 2, 15:04 UTC")))
 }
 
 // shortID abbreviates a digest, commit or run ID to 8 characters. An image reference

@@ -108,9 +108,9 @@ func homePage(v *userRequest) page {
 func (b *homeBody) pageTitle(pending int) string {
 	switch {
 	case pending > 0:
-		return pluralize(pending, "change needs your approval", "changes need your approval")
+		return countWithVerb(pending, "change needs your approval", "changes need your approval")
 	case len(b.Mine) > 0:
-		return pluralize(len(b.Mine), "of your changes is in progress", "of your changes are in progress")
+		return countWithVerb(len(b.Mine), "of your changes is in progress", "of your changes are in progress")
 	}
 	return "No pending approvals"
 }

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // pendingApproval is a run that is waiting for the user, with the details needed to
@@ -35,16 +35,22 @@ func (v *userRequest) loadPendingApprovals(runs []events.RunView, envs []events.
 	all := make([]*pendingApproval, len(runs))
 	var wg sync.WaitGroup
 	for i, r := range runs {
-		all[i] = &pendingApproval{RunView: r, Need: statusReason(r) + ".", Unusual: true}
-		if needs, ok := strings.CutPrefix(all[i].Need, "needs "); ok {
-			all[i].Need = "Needs " + needs
-		}
+		all[i] = &pendingApproval{RunView: r, Need: describeNeed(r), Unusual: true}
 		if i < maxDetailedApprovals {
 			wg.Go(func() { v.loadApprovalDetails(all[i], envs) })
 		}
 	}
 	wg.Wait()
 	return all
+}
+
+// describeNeed returns the headline of the approval that a run is waiting for. It
+// omits the warnings, which are listed as facts.
+func describeNeed(r events.RunView) string {
+	if !slices.ContainsFunc(r.Seats, func(s events.SeatView) bool { return s.Taken < s.Count }) {
+		return render.Sentence(statusReason(r))
+	}
+	return render.Sentence(render.Wait(&events.WaitReason{What: events.WaitApproval, Seats: r.Seats, Environments: r.SeatsFor}, serverClock())[0])
 }
 
 // loadApprovalDetails fills in the approval, decisions and facts of a. It leaves a
@@ -55,7 +61,7 @@ func (v *userRequest) loadApprovalDetails(a *pendingApproval, envs []events.Envi
 		return
 	}
 	b := runBody{Run: *run, Why: *why}
-	i := slices.IndexFunc(b.Why.Waiting, func(w events.WaitReason) bool { return w.What == "approval" })
+	i := slices.IndexFunc(b.Why.Waiting, func(w events.WaitReason) bool { return w.What == events.WaitApproval })
 	if i < 0 {
 		return
 	}
@@ -64,6 +70,7 @@ func (v *userRequest) loadApprovalDetails(a *pendingApproval, envs []events.Envi
 		return
 	}
 	w := a.Approval.WaitReason
+	a.Need = render.Sentence(render.Wait(&w, serverClock())[0])
 	a.Unusual = len(b.Run.Glass) > 0 || w.Content == ""
 	a.Said = "No decisions yet."
 	var approved []string
@@ -75,7 +82,7 @@ func (v *userRequest) loadApprovalDetails(a *pendingApproval, envs []events.Envi
 		approved = append(approved, d.By)
 	}
 	if len(approved) > 0 {
-		a.Said = joinList(approved, "and") + " approved."
+		a.Said = render.And(approved) + " approved."
 	}
 	for _, warning := range w.Warnings {
 		a.addFact(true, "warn", warning)
@@ -112,13 +119,13 @@ func (a *pendingApproval) addCommitFacts(v *userRequest, b *runBody) {
 				authors = append(authors, commit.Author)
 			}
 		}
-		a.addFact(false, "commit", fmt.Sprintf("%s by %s", pluralize(c.Total, "commit", "commits"), joinList(truncateList(authors, 3), "and")))
+		a.addFact(false, "commit", fmt.Sprintf("%s by %s", render.Count(c.Total, "commit"), render.And(render.Limit(authors, 4))))
 		return
 	}
 	if c := b.Commit(); c != "" {
 		text := "commit " + shortID(c)
 		if len(b.Run.Authors) > 0 {
-			text += " by " + joinList(truncateList(b.Run.Authors, 3), "and")
+			text += " by " + render.And(render.Limit(b.Run.Authors, 4))
 		}
 		a.addFact(false, "commit", text)
 	}
@@ -129,7 +136,7 @@ func (a *pendingApproval) addCommitFacts(v *userRequest, b *runBody) {
 func (a *pendingApproval) addCheckFacts(v *userRequest, b *runBody, envs []events.EnvironmentView) {
 	current := sumCheckResults(&b.Run)
 	if current.tested {
-		if a.addFact(current.failed > 0, "check", pluralize(current.passed, "test", "tests")); current.failed > 0 {
+		if a.addFact(current.failed > 0, "check", render.Count(current.passed, "test")); current.failed > 0 {
 			a.Facts[len(a.Facts)-1].Text = fmt.Sprintf("%d of %d tests failed", current.failed, current.passed+current.failed)
 		}
 	}
@@ -141,7 +148,7 @@ func (a *pendingApproval) addCheckFacts(v *userRequest, b *runBody, envs []event
 		a.addFact(false, "check", "no high-severity findings")
 		return
 	}
-	text := pluralize(severe, "high-severity finding", "high-severity findings")
+	text := render.Count(severe, "high-severity finding")
 	for _, e := range envs {
 		if !slices.Contains(a.Approval.Environments, e.Name) || e.Run == "" {
 			continue

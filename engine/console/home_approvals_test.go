@@ -19,8 +19,10 @@ func fakeWithPendingApproval(outputs map[string]any, decided bool, submitted *ev
 		Path: []events.Step{{State: "verify", Outputs: outputs}, {State: "approve", Kind: "approval", Visit: 1}}}
 	if decided {
 		r.Decisions = []events.DecisionView{{By: "marta", Decision: events.Defer, State: "approve", Visit: 1, From: new(time.Now().Add(9 * time.Second))}}
+	} else {
+		r.Actions = []string{events.ActionApprove}
 	}
-	waits := events.WaitReason{What: "approval", State: "approve", Content: "sha256:1", Environments: []string{"production"}, Can: []string{"marta"},
+	waits := events.WaitReason{What: "approval", State: "approve", Content: "sha256:1", Environments: []string{"production"}, Can: []string{"marta"}, Seats: r.Seats,
 		Rules: []events.RuleReason{{Name: "quorum", Missing: "1 more release-manager"}}}
 	return fakeService{
 		events.VerbList: listRunsByStatus(map[string][]events.RunView{"waiting": {r}}),
@@ -56,7 +58,7 @@ func TestHome_OffersApproveOnlyWithoutWarnings(t *testing.T) {
 		{map[string]any{"scan": map[string]any{"critical": 0, "high": 0}}, true, "no high-severity findings"},
 	} {
 		body := httpGet(newTestConsole(fakeWithPendingApproval(c.outputs, false, nil)), "marta's", "/").Body.String()
-		assertContainsAll(t, body, c.fact, "Needs 1 more release-manager for production.", "2 commits by ana and kofi", `href="/runs/r1">Review`)
+		assertContainsAll(t, body, c.fact, "Waiting for release-manager to approve production (1 of 2 approvals).", "2 commits by ana and kofi", `href="/runs/r1">Review`)
 		if strings.Contains(body, `value="approve"`) != c.approve {
 			t.Errorf("%s: Approve is there: %v", c.fact, !c.approve)
 		}

@@ -42,10 +42,10 @@ func TestHome_ListsApprovalsFirstByDeadline(t *testing.T) {
 				{ID: "r2", Title: "whenever", Status: "waiting", You: true, StartedAt: time.Now()}, {ID: "r3", Title: "soon", Status: "waiting", You: true, Until: in(time.Hour)},
 				{ID: "r4", Title: "of others", Status: "waiting", Doing: events.DoingPeople}},
 			"running": {{ID: "r5", Title: "written by marta", Status: "running", Doing: events.DoingFrozen, Authors: []string{"marta"}, Step: 2, Steps: 3}},
-			"failed": {{ID: "r6", Title: "broke today", Status: "done", Outcome: "failed", Short: "failed in state stopped: 1 test failed", EndedAt: in(0)},
+			"failed": {{ID: "r6", Title: "broke today", Status: "done", Outcome: "failed", End: &events.EndReason{Cause: events.EndedInState, State: "stopped", Message: "1 test failed"}, EndedAt: in(0)},
 				{ID: "r7", Title: "broke long ago", Status: "done", Outcome: "failed", EndedAt: in(-50 * time.Hour)}},
 		}),
-		events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "staging", Open: true}, {Name: "production", Closed: "frozen: year end"}}},
+		events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "staging", Open: true}, {Name: "production", Closure: &events.Closure{Kind: events.ClosedByFreeze, Reason: "year end"}}}},
 	})
 	body := httpGet(h, "marta's", "/").Body.String()
 	assertContainsAll(t, body, "<title>3 changes need your approval · Penstock", `<span class="count">3<`, ">1 test failed<", "year end", "Frozen", `aria-label="state 2 of 3"`)

@@ -16,8 +16,9 @@ import (
 	"time"
 
 	"github.com/coreos/go-oidc/v3/oidc"
-	"github.com/penstock-cd/penstock/engine/internal/service"
 	"golang.org/x/oauth2"
+
+	"github.com/penstock-cd/penstock/engine/internal/service"
 )
 
 // OIDC configures the OpenID Connect provider that authenticates users.

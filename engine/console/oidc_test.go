@@ -63,15 +63,15 @@ spec: {users: {li: {identities: ['oidc:li@acme.example']}, ana: {identities: ['o
 	}{
 		{"new user", claims("kim-1", "kim@acme.example", "email_verified", true), "kim@acme.example", ""},
 		{"same user with a new email address", claims("kim-1", "kim.lee@acme.example"), "kim@acme.example", ""},
-		{"different user with a reused email address", claims("kim-2", "kim@acme.example"), "", "somebody else here"},
-		{"name of an existing credential", claims("x-1", "marta"), "", "somebody else here"},
+		{"different user with a reused email address", claims("kim-2", "kim@acme.example"), "", "belongs to another user"},
+		{"name of an existing credential", claims("x-1", "marta"), "", "belongs to another user"},
 		{"name of an administrator", claims("x-2", "admin"), "", "is an administrator"},
 		{"email address listed in Roles", claims("li-1", "li@acme.example"), "li", ""},
 		{"another account with that name", claims("li-2", "li@acme.example"), "", "oidc:li-2"},
 		{"subject listed in Roles", claims("ana-2", "whoever@acme.example"), "ana", ""},
 		{"unverified email address", claims("y", "y@acme.example", "email_verified", false), "", "not verified"},
 		{"missing name claim", map[string]any{"sub": "z"}, "", "--oidc-username-claim"},
-		{"name reserved for the engine", claims("e", "event:git"), "", "must have no"},
+		{"name reserved for the engine", claims("e", "event:git"), "", "must not contain"},
 	} {
 		b := h.newBrowser()
 		resp, body := b.signInWithOIDC(p, c.claims)

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/gzhttp"
+
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -103,6 +105,9 @@ func (c *console) handleForm(pattern, formName string, rebuild pageBuilder, do f
 			p = errorPage(err)
 		}
 		p.status, p.Refused, p.At, p.Form = httpStatusOf(err), toSentence(err.Error()), formName, v.PostForm
+		if p.status == http.StatusForbidden { // the reason starts with a username, which must not be capitalized
+			p.Refused = render.Sentence(err.Error())
+		}
 		c.writePage(w, v.user.Name, p)
 	}))
 }

@@ -100,9 +100,11 @@ func TestRunPage_OffersBreakGlassWhileAnApprovalWaits(t *testing.T) {
 	const warning = "This is a downgrade: it removes 3 commits"
 	run := events.RunView{ID: "r9", Title: "roll back shop", Workflow: "release", Status: "waiting", State: "approve", Redeploy: events.KindRollback, Reason: "wrong prices", Waiting: []events.WaitReason{
 		{State: "approve", What: "approval", Environments: []string{"shop"}, Seats: []events.SeatView{{Role: "lead", Count: 1}}, Warnings: []string{warning}}}}
-	for role, want := range map[string]string{"oncall": `value="glass"`, "developer": "Requires the role oncall."} {
-		f := withDefinitions(fakeService{events.VerbGet: run, events.VerbWhy: events.WhyView{Run: run, Waiting: run.Waiting}, events.VerbMe: events.Me{Roles: []string{role}}},
-			newDefinitionText("Environment", "shop", "metadata: {name: shop}\nspec: {breakGlass: {roles: [oncall]}}"))
-		assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs/r9"), want, "wrong prices", warning)
+	allowed, denied := run, run
+	allowed.Actions, allowed.Overridable = []string{events.ActionBreakGlass}, []string{"shop"}
+	denied.Denied = map[string]string{events.ActionBreakGlass: "an emergency override for shop requires oncall"}
+	for want, run := range map[string]events.RunView{`<option>shop</option>`: allowed, "requires oncall.": denied} {
+		f := fakeService{events.VerbGet: run, events.VerbWhy: events.WhyView{Run: run, Waiting: run.Waiting}}
+		assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs/r9"), "Emergency override", want, "wrong prices", warning)
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // runBody is the data for a run's page.
@@ -63,7 +63,7 @@ func runPage(v *userRequest) page {
 		readLog(v, b.Log, from)
 	}
 	b.Happened = loadActivity(v, b.Run.ID)
-	b.Deeds = availableActions(v, &b.Run)
+	b.Deeds = availableActions(&b.Run)
 	if d, err := queryService[events.Drawing](v, events.VerbDrawing, events.Draw{Run: b.Run.ID, Embedded: true, Links: "/runs/" + url.PathEscape(b.Run.ID) + "?state="}); err == nil {
 		b.Drawing = template.HTML(d.SVG) // safe: the engine generates the SVG and escapes names
 	}
@@ -75,7 +75,7 @@ func runPage(v *userRequest) page {
 // metrics to show.
 func (b runBody) Rolling() bool {
 	return slices.ContainsFunc(b.Run.Waiting, func(w events.WaitReason) bool {
-		return w.Environment != "" && slices.Contains([]string{"analysis", "approval", "timer"}, w.What)
+		return w.Environment != "" && slices.Contains([]string{events.WaitAnalysis, events.WaitApproval, events.WaitTimer}, w.What)
 	})
 }
 
@@ -163,7 +163,7 @@ func loadActivity(v *userRequest, id string) (all []activityItem) {
 }
 
 func newActivityItem(e *events.Event, h *events.Happening) activityItem {
-	t := activityItem{At: e.Time, Icon: "arrow", Text: run.Happened(e.Type, *h), environment: h.Environment}
+	t := activityItem{At: e.Time, Icon: "arrow", Text: render.Event(e.Type, h, serverClock()), environment: h.Environment}
 	switch e.Type {
 	case events.RunStarted:
 		t.Icon = "play"

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // undoWindow is how long a user can undo an approval before it takes effect.
@@ -40,7 +41,7 @@ func newApprovalPanel(v *userRequest, b *runBody) *approvalPanel {
 		}
 	}
 	for _, w := range b.Why.Waiting {
-		if w.What == "approval" && w.State == b.State {
+		if w.What == events.WaitApproval && w.State == b.State {
 			a.WaitReason, a.Open = w, true
 		}
 	}
@@ -62,9 +63,9 @@ func newApprovalPanel(v *userRequest, b *runBody) *approvalPanel {
 		a.Mine = &a.Said[i]
 		a.Soon = a.Mine.From != nil && a.Mine.From.After(time.Now())
 	}
-	a.You = slices.Contains(a.Can, b.Why.You)
+	a.You = b.Run.Allows(events.ActionApprove)
 	for _, p := range a.People { // a delegate acts with the delegating user's roles
-		if p.User != "" && p.User != b.Why.You && (p.Can || p.Code == events.CannotRole || p.Code == events.CannotPermission) {
+		if b.Run.Allows(events.ActionDelegate) && p.User != "" && p.User != b.Why.You && (p.Can || p.Code == events.CannotRole || p.Code == events.CannotPermission) {
 			a.Others = append(a.Others, p.User)
 		}
 	}
@@ -85,7 +86,7 @@ func submitDecision(v *userRequest) (string, error) {
 		return "", err
 	}
 	var open events.WaitReason
-	if i := slices.IndexFunc(why.Waiting, func(w events.WaitReason) bool { return w.What == "approval" && w.State == d.State }); i >= 0 {
+	if i := slices.IndexFunc(why.Waiting, func(w events.WaitReason) bool { return w.What == events.WaitApproval && w.State == d.State }); i >= 0 {
 		open = why.Waiting[i]
 	}
 	switch do := v.PostFormValue("do"); do {
@@ -118,14 +119,12 @@ func submitDecision(v *userRequest) (string, error) {
 // "requested changes".
 func describeDecision(d events.DecisionView) string {
 	switch d.Decision {
-	case events.RequestChanges:
-		return "requested changes"
 	case events.Delegate:
 		return "delegated to " + d.To
 	case events.Defer:
-		return events.Approve
+		return render.Decision(events.Approve)
 	}
-	return d.Decision
+	return render.Decision(d.Decision)
 }
 
 // describeBoundChanges lists the values that differ between shown, the JSON that the

@@ -1,13 +1,12 @@
 package console
 
 import (
-	"fmt"
+	"cmp"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // statusBanner is the message at the top of a run's page. It explains the run's
@@ -16,122 +15,81 @@ type statusBanner struct {
 	Tone, Icon string
 	Strong     string
 	More       []string
-	Until      *time.Time
+	Expires    *time.Time // when the approval request expires
 }
 
 func newStatusBanner(b *runBody) statusBanner {
 	if b.Run.Status == "done" {
 		return finishedRunBanner(b)
 	}
-	reasons := b.Run.Waiting
-	if i := slices.IndexFunc(reasons, func(w events.WaitReason) bool { return w.What == "approval" }); i > 0 {
+	reasons := b.Why.Waiting // unlike those of b.Run, they include the progress of tasks
+	if i := slices.IndexFunc(reasons, func(w events.WaitReason) bool { return w.What == events.WaitApproval }); i > 0 {
 		reasons = append([]events.WaitReason{reasons[i]}, slices.Delete(slices.Clone(reasons), i, i+1)...)
 	}
 	if len(reasons) == 0 {
-		return statusBanner{Tone: "work", Icon: "work", Strong: "State " + b.Run.State + " is still running."}
+		return statusBanner{Tone: "work", Icon: "work", Strong: "Running " + b.Run.State + "."}
 	}
 	first := reasons[0]
-	s := statusBanner{Tone: "still", Icon: "clock", Strong: describeWait(first), Until: first.Until}
+	sentences := render.Wait(&first, serverClock())
+	s := statusBanner{Tone: "still", Icon: "clock", Strong: render.Sentence(sentences[0])}
 	switch first.What {
-	case "approval":
-		s.Tone, s.Icon = "people", "person"
-		if missing := describeMissingApprovers(first.Seats); missing != "" {
-			s.Strong = "Needs " + missing + "."
-			if first.Environment == "" { // otherwise the summary follows, which includes them
-				for _, warning := range first.Warnings {
-					s.More = append(s.More, toSentence(warning))
-				}
-			}
+	case events.WaitApproval:
+		s.Tone, s.Icon, s.Expires = "people", "person", first.Until
+		if first.Code != events.WaitCodeBlocked {
+			s.Strong += " " + describeApprovers(&b.Run, first.Can)
 		}
-		s.Strong += " " + describeApprovers(first.Can, b.Why.You)
-		if first.Environment != "" { // for a canary step, add the step, its metrics and what comes next
-			s.More = append(s.More, describeWait(first))
-		}
-	case "task":
+	case events.WaitTask:
 		s.Tone, s.Icon = "work", "work"
-		for _, t := range b.Run.Tasks {
-			if t.State == first.State && t.Progress != "" {
-				s.More = append(s.More, t.Progress)
-			}
-		}
-	case "lock", "key":
+	case events.WaitLock, events.WaitKey:
 		s.Icon = "queue"
-	case "paused":
+	case events.WaitPaused:
 		s.Icon = "pause"
-	case "held", "pool":
-		if s.Tone, s.Icon = "bad", "warn"; first.What == "held" && first.Environment != "" { // held by a window or by a flag that is off
+	case events.WaitHeld, events.WaitPool:
+		if s.Tone, s.Icon = "bad", "warn"; first.What == events.WaitHeld && first.Environment != "" { // held by a window or by a flag that is off
 			s.Tone, s.Icon = "still", "pause"
 		}
 	}
+	for _, sentence := range sentences[1:] {
+		s.More = append(s.More, render.Sentence(sentence))
+	}
 	for _, other := range reasons[1:] {
-		s.More = append(s.More, describeWait(other))
+		s.More = append(s.More, other.State+": "+render.Sentence(render.Paragraph(render.Wait(&other, serverClock()))))
 	}
 	return s
 }
 
-// describeWait returns a sentence that says what a state is waiting for.
-func describeWait(w events.WaitReason) string {
-	if first, _, _ := strings.Cut(w.Summary, " "); slices.Contains([]string{"waits", "will", "has", "starts", "is"}, first) {
-		return toSentence("state " + w.State + " " + w.Summary)
-	}
-	return toSentence("state " + w.State + ": " + w.Summary)
-}
+// serverClock formats the times within sentences. They are in UTC, because the
+// server does not know the browser's time zone.
+func serverClock() render.Clock { return render.Clock{Now: time.Now()} }
 
 // describeApprovers returns a sentence that says who can approve. If the current
 // user can, it says only that.
-func describeApprovers(approvers []string, currentUser string) string {
-	others := slices.DeleteFunc(slices.Clone(approvers), func(who string) bool { return who == currentUser })
+func describeApprovers(r *events.RunView, approvers []string) string {
 	switch {
-	case len(others) < len(approvers):
+	case r.Allows(events.ActionApprove):
 		return "You can approve."
-	case len(others) == 0:
+	case len(approvers) == 0:
 		return "No eligible approvers are available."
 	}
-	return toSentence("eligible approvers: " + joinList(truncateList(others, 4), "and"))
+	return "Eligible approvers: " + render.And(render.Limit(approvers, 5)) + "."
 }
 
 func finishedRunBanner(b *runBody) statusBanner {
-	s := statusBanner{Tone: "good", Icon: "check", Strong: "Succeeded."}
-	if b.Run.EndedAt != nil {
-		s.More = []string{"Finished in " + formatDuration(b.Run.EndedAt.Sub(b.Run.StartedAt)) + "."}
+	s := statusBanner{Tone: "bad", Icon: "x", Strong: render.Sentence(cmp.Or(b.Run.Short, render.OutcomeLabel(b.Run.Outcome)))}
+	if b.Run.End != nil {
+		s.Strong = render.Sentence(render.End(b.Run.Outcome, *b.Run.End))
 	}
-	for _, line := range b.Why.Ended {
-		if strings.Contains(line, run.StaysLocked) {
-			s.More = append(s.More, toSentence(line))
-		}
-	}
-	if b.Run.Outcome == events.Succeeded {
-		return s
-	}
-	s.Tone, s.Icon = "bad", "x"
-	if slices.Contains([]string{"cancelled", "superseded", "expired"}, b.Run.Outcome) {
+	switch b.Run.Outcome {
+	case events.Succeeded:
+		s.Tone, s.Icon = "good", "check"
+	case events.Cancelled, events.Superseded, events.Expired:
 		s.Tone, s.Icon = "still", "slash"
 	}
-	_, cause, _ := strings.Cut(b.Why.Short, ": ")
-	if name, _, _ := strings.Cut(cause, " "); slices.ContainsFunc(b.Run.Path, func(p events.Step) bool { return p.State == name }) {
-		cause = "state " + cause // keeps the state name from being capitalized
+	if b.Run.EndedAt != nil {
+		s.More = []string{"Finished in " + render.Duration(b.Run.EndedAt.Sub(b.Run.StartedAt)) + "."}
 	}
-	if s.Strong = toSentence(cause); s.Strong == "" {
-		s.Strong = toSentence(b.Run.Outcome)
-	} else if b.Run.Outcome == events.Superseded {
-		s.Strong = "Superseded: " + cause
+	for _, lock := range b.Why.Locks {
+		s.More = append(s.More, render.Sentence(render.KeptLock(lock)))
 	}
 	return s
-}
-
-// joinList joins words into a list such as "a, b and c".
-func joinList(words []string, conjunction string) string {
-	if n := len(words); n > 1 {
-		return strings.Join(words[:n-1], ", ") + " " + conjunction + " " + words[n-1]
-	}
-	return strings.Join(words, "")
-}
-
-// truncateList returns the first limit words followed by "N more". It never replaces
-// just one word.
-func truncateList(words []string, limit int) []string {
-	if len(words) <= limit+1 {
-		return words
-	}
-	return append(slices.Clone(words[:limit]), fmt.Sprint(len(words)-limit, " more"))
 }

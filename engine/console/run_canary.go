@@ -12,6 +12,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // canaryMetric holds the samples of one analysis query of a deployment or flag
@@ -165,7 +166,7 @@ func (m *canaryMetric) Words() string {
 	for _, s := range m.Samples {
 		counts[s.Verdict]++
 	}
-	return fmt.Sprintf("%s: %s, of which %d passed and %d failed; the latest is %s", m.Name, pluralize(len(m.Samples), "sample", "samples"), counts[verdictPassed], counts[verdictFailed], m.Last())
+	return fmt.Sprintf("%s: %s, of which %d passed and %d failed; the latest is %s", m.Name, render.Count(len(m.Samples), "sample"), counts[verdictPassed], counts[verdictFailed], m.Last())
 }
 
 // lineChart is the SVG geometry of a metric in a 300 by 54 box.

@@ -24,11 +24,11 @@ func TestCanary_FlagReleaseComparesUsers(t *testing.T) {
 	t.Parallel()
 	with := record.Decision{Rule: "spec.states.production.release.analysis[0].pass", Source: "value <= baseline", Value: true}
 	run := events.RunView{ID: "r9", Title: "new checkout", Workflow: "reveal", Path: []events.Step{{State: "production", Kind: "release"}},
-		Waiting: []events.WaitReason{{State: "production", What: "analysis", Environment: "new-checkout@production", Summary: "25 % of users get new-checkout in production; step 2 of 3: analyze for 1h"}}}
+		Waiting: []events.WaitReason{{State: "production", What: "analysis", Environment: "new-checkout@production", Notes: []string{"25% of users get new-checkout in production"}}}}
 	h := newTestConsole(fakeWithShopEnvironment(fakeService{events.VerbGet: run, events.VerbWhy: events.WhyView{Run: run, Waiting: run.Waiting}, events.VerbRecords: events.Records{
 		Records: []events.StoredRecord{sampleRecord(t, 1, events.Happening{Outcome: events.Succeeded, Outputs: map[string]any{"value": 0.1, "baseline": 0.2}}, with)}}}))
 	assertPageShows(t, httpGet(h, "marta's", "/runs/r9/canary"), `<th scope="col">Flag on</th><th scope="col">Flag off</th>`, "<td>passed")
-	assertPageShows(t, httpGet(h, "marta's", "/runs/r9"), "25 % of users get new-checkout in production")
+	assertPageShows(t, httpGet(h, "marta's", "/runs/r9"), "25% of users get new-checkout in production")
 }
 
 func TestCanary_ChartsRecordedSamples(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // progressNode is a state in the progress diagram of a run.
@@ -58,15 +59,15 @@ func buildProgress(r *events.RunView) []progressNode {
 func enteredNode(r *events.RunView, s events.Step, last bool) progressNode {
 	p := progressNode{State: s.State, Class: "done", Icon: "check", Is: "completed"}
 	if s.LeftAt != nil && s.Kind != "final" {
-		p.Small = append(p.Small, formatDuration(s.LeftAt.Sub(s.EnteredAt)))
+		p.Small = append(p.Small, render.Duration(s.LeftAt.Sub(s.EnteredAt)))
 	}
 	switch {
 	case s.Outcome != "" && s.Outcome != events.Succeeded && s.Kind != "final":
-		p.Class, p.Icon, p.Is = "now bad", "x", s.Outcome
+		p.Class, p.Icon, p.Is = "now bad", "x", render.Outcome(s.Outcome)
 		if s.Outcome == events.Superseded { // not a failure
 			p.Class, p.Icon = "now still", "slash"
 		}
-		p.Small = append([]string{s.Outcome}, p.Small...)
+		p.Small = append([]string{strings.ToLower(render.OutcomeLabel(s.Outcome))}, p.Small...)
 	case s.Kind == "final":
 		p.Icon, p.Is = "flag", "final state"
 		if r.Outcome != events.Succeeded {
@@ -184,7 +185,7 @@ func newTimeBreakdown(r *events.RunView) timeBreakdown {
 		if p.Kind == "final" || d < all/500 {
 			continue
 		}
-		b := timelineBar{X: x, W: max(2, 1000*float64(d)/float64(all)-2), Class: "f-water", Text: p.State + ": " + formatDuration(d)}
+		b := timelineBar{X: x, W: max(2, 1000*float64(d)/float64(all)-2), Class: "f-water", Text: p.State + ": " + render.Duration(d)}
 		switch p.Kind {
 		case "approval":
 			b.Class = "f-people"

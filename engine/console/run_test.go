@@ -28,11 +28,12 @@ func (l recordingService) Handle(ctx context.Context, who service.Principal, ver
 func fakeWithWaitingRun() fakeService {
 	at := time.Now().Add(-time.Hour)
 	left := at.Add(time.Minute)
-	w := events.WaitReason{State: "approve", What: "approval", Summary: "waits for approval: 2 more lead", Missing: []string{"2 more lead"}, Can: []string{"li", "marta"},
-		Cannot: []string{"ana wrote this change, and its authors may not approve it"}, Content: "sha256:now", Bound: map[string]string{"build.digest": "sha256:b"},
-		Seats: []events.SeatView{{Role: "lead", Count: 2}}, Rules: []events.RuleReason{{Name: "quorum", Missing: "2 more lead"}}}
+	w := events.WaitReason{State: "approve", What: events.WaitApproval, Missing: []string{"needs 2 approvals from lead"}, Can: []string{"li", "marta"},
+		Cannot: []string{"ana is an author of this change"}, Content: "sha256:now", Bound: map[string]string{"build.digest": "sha256:b"},
+		Seats: []events.SeatView{{Role: "lead", Count: 2}}, Rules: []events.RuleReason{{Name: "quorum", Missing: "needs 2 approvals from lead"}}}
 	return fakeService{
 		events.VerbGet: events.RunView{ID: "r1", Title: "shop: <b>new</b> prices", Workflow: "shop", Status: "waiting", State: "approve", RequestedBy: "ana", StartedAt: at,
+			Actions: []string{events.ActionApprove, events.ActionReject, events.ActionRequestChanges, events.ActionDelegate, events.ActionPause, events.ActionCancel},
 			Waiting: []events.WaitReason{w}, Path: []events.Step{
 				{State: "build", Kind: "task", Visit: 1, Outcome: "succeeded", EnteredAt: at, LeftAt: &left, Outputs: map[string]any{"passed": 212}},
 				{State: "approve", Kind: "approval", Visit: 1, EnteredAt: left}},
@@ -42,29 +43,47 @@ func fakeWithWaitingRun() fakeService {
 	}
 }
 
+// changeRun modifies the run that f returns.
+func changeRun(f fakeService, change func(*events.RunView)) {
+	r := f[events.VerbGet].(events.RunView)
+	change(&r)
+	f[events.VerbGet] = r
+}
+
+func TestRun_ShowsEndReasonAndKeptLocks(t *testing.T) {
+	t.Parallel()
+	f := fakeWithWaitingRun()
+	changeRun(f, func(r *events.RunView) {
+		r.Status, r.Outcome, r.End = "done", events.Failed, &events.EndReason{Cause: events.EndedByState, State: "ship", Message: "timeout: no response"}
+	})
+	f[events.VerbWhy] = events.WhyView{Locks: []events.KeptLock{{Environment: "production", Reason: "the deployed version is unknown"}}}
+	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs/r1"), "Failed in ship: timeout: no response.", "production stays locked: the deployed version is unknown.")
+}
+
 func TestRun_ShowsStatusThenProgress(t *testing.T) {
 	t.Parallel()
 	w := httpGet(newTestConsole(fakeWithWaitingRun()), "marta's", "/runs/r1")
 	if w.Code != 200 {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
-	assertPageShows(t, w, "shop: &lt;b&gt;new&lt;/b&gt; prices", "Needs 2 more leads. You can approve.", ">build</b>", "212 tests", "current state", ">production</b>", "not started",
-		"Approvers", "2 more lead", `value="approve"`, "ana wrote this change", "build.digest", "sha256:b", "Activity")
+	assertPageShows(t, w, "shop: &lt;b&gt;new&lt;/b&gt; prices", "Waiting for lead to approve (0 of 2 approvals). You can approve.", ">build</b>", "212 tests", "current state", ">production</b>", "not started",
+		"Approvers", "needs 2 approvals from lead", `value="approve"`, "ana is an author of this change", "build.digest", "sha256:b", "Activity")
 }
 
 func TestRun_CanaryApprovalShowsMetricsAndNextStep(t *testing.T) {
 	t.Parallel()
 	at := time.Now().Add(-time.Hour)
 	asked := at.Add(30 * time.Minute)
-	w := events.WaitReason{State: "production", What: "approval", Summary: "waits for approval of step 4 of 5 in shop: 1 more sre; metric errors 0.002 (old version 0.003) pass; then weight 100",
-		Missing: []string{"1 more sre"}, Can: []string{"marta"}, Content: "sha256:now", Since: &asked, Environment: "shop", Environments: []string{"shop"}, Seats: []events.SeatView{{Role: "sre", Count: 1}}}
+	w := events.WaitReason{State: "production", What: events.WaitApproval, Notes: []string{"So far, metric errors passed at 0.002 (old version 0.003)"},
+		Rollout: &events.RolloutView{Step: 4, Steps: 5, Next: &events.RolloutStep{Action: events.StepTraffic, Percent: 100}},
+		Missing: []string{"needs 1 approval from sre"}, Can: []string{"marta"}, Content: "sha256:now", Since: &asked, Environment: "shop", Environments: []string{"shop"}, Seats: []events.SeatView{{Role: "sre", Count: 1}}}
 	approvalBy := func(by string, at time.Time) events.DecisionView {
 		return events.DecisionView{State: "production", Visit: 1, By: by, Decision: events.Approve, At: at}
 	}
-	run := events.RunView{ID: "r1", Workflow: "shop", Status: "waiting", State: "production", StartedAt: at, Waiting: []events.WaitReason{w}, Path: []events.Step{{State: "production", Kind: "deploy", Visit: 1, EnteredAt: at}},
+	run := events.RunView{ID: "r1", Workflow: "shop", Status: "waiting", State: "production", StartedAt: at, Actions: []string{events.ActionApprove}, Waiting: []events.WaitReason{w}, Path: []events.Step{{State: "production", Kind: "deploy", Visit: 1, EnteredAt: at}},
 		Decisions: []events.DecisionView{approvalBy("zoe", at.Add(time.Minute)), approvalBy("li", asked.Add(time.Minute))}} // zoe approved an earlier step
 	page := httpGet(newTestConsole(fakeService{events.VerbGet: run, events.VerbWhy: events.WhyView{You: "marta", Waiting: []events.WaitReason{w}}, events.VerbEvents: events.EventPage{}}), "marta's", "/runs/r1")
-	assertPageShows(t, page, "Needs 1 more sre. You can approve.", "step 4 of 5", "old version 0.003", "then weight 100", "/runs/r1/canary", "<b>li</b> approved", `value="production-0-2"`)
+	assertPageShows(t, page, "Waiting for sre to approve step 4 of 5", "You can approve.", "old version 0.003", "Next step: shift 100% of traffic", "/runs/r1/canary", "<b>li</b> approved", `value="production-0-2"`)
 	if strings.Contains(page.Body.String(), "<b>zoe</b>") {
 		t.Error("it shows who approved an earlier step")
 	}
@@ -76,8 +95,9 @@ func TestRun_IneligibleUserSeesReasonAndNoButton(t *testing.T) {
 	why := f[events.VerbWhy].(events.WhyView)
 	why.You = "ana"
 	f[events.VerbWhy] = why
+	changeRun(f, func(r *events.RunView) { r.Actions = nil })
 	w := httpGet(newTestConsole(f), "marta's", "/runs/r1")
-	assertPageShows(t, w, "Eligible approvers: li and marta.", "ana wrote this change")
+	assertPageShows(t, w, "Eligible approvers: li and marta.", "ana is an author of this change")
 	if strings.Contains(w.Body.String(), `value="approve"`) {
 		t.Error("there is a button to approve")
 	}
@@ -149,44 +169,32 @@ func TestRunActions_FollowPermissions(t *testing.T) {
 	f := fakeWithWaitingRun()
 	w := httpGet(newTestConsole(f), "marta's", "/runs/r1")
 	assertPageShows(t, w, `value="pause"`, `value="cancel"`)
-	asked := 0
-	f[events.VerbAccess] = func([]byte) any {
-		asked++
-		return events.Access{Cannot: map[string]string{"run.cancel": "only li may"}}
-	}
+	changeRun(f, func(r *events.RunView) {
+		r.Actions, r.Denied = []string{events.ActionPause}, map[string]string{events.ActionCancel: "marta is not allowed to cancel runs of shop"}
+	})
 	w = httpGet(newTestConsole(f), "marta's", "/runs/r1")
-	assertPageShows(t, w, "Unavailable actions", "Cancel", "only li may")
+	assertPageShows(t, w, "Unavailable actions", "Cancel", "marta is not allowed to cancel runs of shop")
 	if strings.Contains(w.Body.String(), `value="cancel"`) {
 		t.Error("there is a button to cancel")
 	}
-	if asked != 1 {
-		t.Errorf("the page asks %d times who may do what", asked)
-	}
-}
-
-func TestRunActions_AvailableAfterWorkflowDeleted(t *testing.T) {
-	t.Parallel()
-	f := fakeWithWaitingRun()
-	f[events.VerbAccess] = events.Answer{Status: events.StatusRefused, Code: events.CodeInvalid, Reason: "there is no release; known: ship"}
-	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs/r1"), `value="pause"`, `value="cancel"`)
 }
 
 func TestRunActions_ErrorKeepsFormInput(t *testing.T) {
 	t.Parallel()
 	f := fakeWithWaitingRun()
-	f[events.VerbCancel] = events.Answer{Status: events.StatusRefused, Code: events.CodeConflict, Reason: "the run is already being cancelled, by li"}
+	f[events.VerbCancel] = events.Answer{Status: events.StatusRefused, Code: events.CodeConflict, Reason: "the run is already being canceled by li"}
 	w := postForm(newTestConsole(f), "/runs/r1/do", url.Values{"do": {"cancel"}, "id": {"1"}, "reason": {"wrong <commit>"}})
 	if w.Code != 409 {
 		t.Errorf("%d", w.Code)
 	}
-	assertPageShows(t, w, `id="do-cancel" open`, "The run is already being cancelled, by li.", `value="wrong &lt;commit&gt;"`)
+	assertPageShows(t, w, `id="do-cancel" open`, "The run is already being canceled by li.", `value="wrong &lt;commit&gt;"`)
 }
 
 func TestRetry_PromptsForDiscardedSecrets(t *testing.T) {
 	t.Parallel()
 	f := fakeWithWaitingRun()
 	r := f[events.VerbGet].(events.RunView)
-	r.Status, r.Outcome = "done", "failed"
+	r.Status, r.Outcome, r.Actions, r.RetryFrom = "done", "failed", []string{events.ActionRetry}, []string{"approve", "build"}
 	f[events.VerbGet] = r
 	var got events.RetryRun
 	f[events.VerbRetry] = func(body []byte) any {
@@ -194,13 +202,13 @@ func TestRetry_PromptsForDiscardedSecrets(t *testing.T) {
 			return err
 		}
 		if got.Secrets["token"] == "" {
-			return events.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: "it needs these again: token", Result: json.RawMessage(`{"secrets":["token"]}`)}
+			return events.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: "provide these again: token", Result: json.RawMessage(`{"secrets":["token"]}`)}
 		}
 		return nil
 	}
 	form := url.Values{"do": {"retry"}, "id": {"1"}, "from": {"build"}}
 	w := postForm(newTestConsole(f), "/runs/r1/do", form)
-	assertPageShows(t, w, `id="do-retry" open`, "It needs these again: token.", "<option selected>build</option>", `name="secret.token" type="password"`)
+	assertPageShows(t, w, `id="do-retry" open`, "Provide these again: token.", "<option selected>build</option>", `name="secret.token" type="password"`)
 	form.Set("secret.token", "hunter22")
 	if w := postForm(newTestConsole(f), "/runs/r1/do", form); w.Code != 303 || got.Secrets["token"] != "hunter22" || got.From != "build" {
 		t.Errorf("%d, asked %+v", w.Code, got)
@@ -214,5 +222,5 @@ func TestRun_ShowsTimeBreakdownWhenFinished(t *testing.T) {
 	end := r.Path[1].EnteredAt.Add(3 * time.Minute)
 	r.Status, r.Outcome, r.EndedAt, r.Path[1].LeftAt, r.Path[1].Outcome = "done", "succeeded", &end, &end, "succeeded"
 	f[events.VerbGet] = r
-	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs/r1"), `x="0.0" width="248.0"`, "build: 1 min", `class="f-people" x="250.0" width="748.0"`, "1 min running", "3 min waiting for approval")
+	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs/r1"), `x="0.0" width="248.0"`, "build: 1m", `class="f-people" x="250.0" width="748.0"`, "1m running", "3m waiting for approval")
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/penstock-cd/penstock/engine/internal/service"
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
@@ -234,13 +236,16 @@ func (f *inputField) validate() string {
 		return ""
 	}
 	w := &workflows.Workflow{Spec: workflows.WorkflowSpec{Inputs: map[string]*workflows.Input{f.Name: {Type: f.Type, Pattern: f.Pattern, Enum: f.Enum, Default: f.Default, Secret: f.Secret}}}}
-	inputs, _, err := run.HideSecrets(w, record.Values{f.Name: value}, func(string, string) string { return run.Mask("0") })
-	if err == nil {
-		_, err = run.ReadInputs(w, inputs, true)
+	inputs := record.Values{f.Name: value}
+	problems := service.SecretInputErrors(w, inputs)
+	if !f.Secret {
+		_, err := run.ReadInputs(w, inputs, true)
+		if invalid, ok := errors.AsType[*events.InputErrors](err); ok {
+			problems = invalid.Errors
+		}
 	}
-	if err == nil {
+	if len(problems) == 0 {
 		return ""
 	}
-	_, reason, _ := strings.Cut(err.Error(), fmt.Sprintf("input %q", f.Name))
-	return toSentence(strings.TrimLeft(reason, ": "))
+	return toSentence(problems[0].Message)
 }

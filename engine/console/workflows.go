@@ -107,10 +107,9 @@ func (v *userRequest) loadLastChange(name string) (b workflowChange) {
 	if err != nil {
 		return b // the audit log requires permission to read all runs
 	}
-	own := workflows.KindWorkflow + " " + name
 	for _, c := range log.Changes {
 		for _, m := range c.Meaning { // a change can cover several definitions
-			if strings.HasPrefix(m.Text, own+":") || strings.HasPrefix(m.Text, own+",") {
+			if m.Kind == workflows.KindWorkflow && m.Name == name {
 				b.Meaning = append(b.Meaning, m)
 			}
 		}

@@ -14,7 +14,7 @@ func TestWorkflow_ShowsStateSource(t *testing.T) {
 	f := withDefinitions(fakeService{events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{{Name: "release", Description: "to <production>", Start: true}}},
 		events.VerbShowDefinition: events.ShownDefinition{Versions: []events.DefinitionVersion{{Since: &since}}},
 		events.VerbAuditDefinitions: events.DefinitionLog{Changes: []events.DefinitionChange{{Meaning: []events.Meaning{
-			{Text: "Workflow release, ask: quorum lowered", Weaker: true}, {Text: "Workflow releases: added"}}}}}},
+			{Kind: "Workflow", Name: "release", Text: "Workflow release, ask: quorum lowered", Weaker: true}, {Kind: "Workflow", Name: "releases", Text: "Workflow releases: added"}}}}}},
 		newDefinitionText("Workflow", "release", "metadata: {name: release}\nspec:\n  initial: ask\n  states:\n    ask:\n      approval: {quorum: [{role: lead, count: 1}]}\n\n      next: done\n    done: {final: succeeded}\n"))
 	w := httpGet(newTestConsole(f), "marta's", "/workflows/release")
 	assertPageShows(t, w, "to &lt;production&gt;", "/runs/new?workflow=release", "#s-ask", `id="s-ask"`, "#L16", "ask:\n  approval: {quorum", "\n  next: done</pre>", "Weakens controls:", "quorum lowered", `id="L10"`, `id="L16"`)

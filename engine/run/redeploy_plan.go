@@ -187,7 +187,7 @@ func (x *step) pendingApprovals() (pending []events.PlannedApproval) {
 		if missing := x.unmetRequirements(a); len(missing) > 0 {
 			var reason events.WaitReason
 			x.addEligibleApprovers(a, &reason)
-			pending = append(pending, events.PlannedApproval{State: a.State, Missing: missing, Can: reason.Can})
+			pending = append(pending, events.PlannedApproval{State: a.State, Missing: missing, Can: reason.Can, People: reason.People})
 		}
 	}
 	names := redeployStates(r)

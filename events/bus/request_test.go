@@ -119,7 +119,7 @@ func TestRequest_RefusalIncludesReason(t *testing.T) {
 		})
 		answer, err := conn.Request(timeoutContext(t), status, nil, nil)
 		var r *Refusal
-		if !errors.As(err, &r) || *r != (Refusal{status, events.CodeConflict, "it was decided already", 3}) || answer.Status != status {
+		if !errors.As(err, &r) || *r != (Refusal{Status: status, Code: events.CodeConflict, Reason: "it was decided already", Record: 3}) || answer.Status != status {
 			t.Errorf("%s: got %+v, %v", status, answer, err)
 		}
 	}

@@ -204,7 +204,7 @@ func (s *Store) meaning(before, after *workflows.Catalog) (out []events.Meaning)
 		}
 	}()
 	for _, c := range compare.Catalogs(before, after) {
-		out = append(out, events.Meaning{Text: c.String(), Weaker: c.Weaker})
+		out = append(out, events.Meaning{Text: c.String(), Weaker: c.Weaker, Kind: c.Kind, Name: c.Name})
 	}
 	return out
 }

@@ -211,7 +211,7 @@ func (s *Store) describeOwnerChange(source string, docs []parse.Document, before
 		}
 	}
 	for _, c := range compare.Catalogs(before, after) {
-		if strings.HasPrefix(c.Text, "permission ") {
+		if c.Permission {
 			lines = append(lines, c.String())
 		}
 	}

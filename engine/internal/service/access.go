@@ -158,7 +158,7 @@ func (s *Service) explainDenial(ctx context.Context, who Principal, id string, i
 	if action == "" || cat.Explain(s.newPermissionQuery(who, cat, action, r)).Allowed { // denied for another reason
 		return reason
 	}
-	return fmt.Sprintf("%s may not %s %s: %s", cat.Person(who.Name), commandPhrase(in), object, s.denialReason(who, action, r))
+	return fmt.Sprintf("%s is not allowed to %s %s: %s", cat.Person(who.Name), commandPhrase(in), object, s.denialReason(who, action, r))
 }
 
 // commandPhrases describes each kind of command in a denial. The name of the
@@ -170,11 +170,11 @@ var commandPhrases = map[string]string{
 	record.InPause:     "pause runs of",
 	record.InResume:    "resume runs of",
 	record.InRetry:     "retry runs of",
-	record.InEnvHold:   "hold the environment",
-	record.InEnvUnhold: "remove holds from the environment",
-	record.InEnvFree:   "free the environment",
-	record.InFlagOff:   "switch off the flag",
-	record.InFlagOn:    "switch on the flag",
+	record.InEnvHold:   "hold environment",
+	record.InEnvUnhold: "remove holds from environment",
+	record.InEnvFree:   "unlock environment",
+	record.InFlagOff:   "turn off flag",
+	record.InFlagOn:    "turn on flag",
 }
 
 // commandPhrase returns the description of a command for a denial.

@@ -2,7 +2,6 @@ package service
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -101,17 +100,15 @@ func (s *Service) recentPermissionUses(ctx context.Context, cat *workflows.Catal
 	}
 	err := audit.Diary(ctx, s.o.Audit, audit.Query{Since: since}, func(m *audit.Message) error {
 		for _, n := range m.Notes {
-			var b applyNote
 			at := time.UnixMilli(n.At).UTC()
 			switch {
 			case n.Status != events.StatusApplied:
 			case n.Verb == events.VerbPublish:
 				found[permissionUse{workflows.ActEventSend, n.By, ""}] = at
-			case n.Verb == events.VerbApply && json.Unmarshal([]byte(n.What), &b) == nil:
-				for _, line := range slices.Concat(b.Changed, b.Removed) {
-					if name, _, ok := strings.Cut(line, " sha256:"); ok {
-						found[permissionUse{workflows.ActApply, n.By, name}] = at
-					}
+			case n.Verb == events.VerbApply:
+				note, _ := DecodeApplyNote(n.What)
+				for _, d := range note.Documents {
+					found[permissionUse{workflows.ActApply, n.By, d.Path()}] = at
 				}
 			}
 		}

@@ -87,24 +87,24 @@ func (s *Service) Apply(ctx context.Context, d Delivery) (*events.Applied, error
 // afterApply propagates an applied change, writes it to the audit log and publishes
 // its events.
 func (s *Service) afterApply(ctx context.Context, d Delivery, applied *events.Applied) {
-	var changed, removed []string
+	var changedDocuments, removedDocuments []NotedDocument
 	for _, def := range applied.Definitions {
-		line := fmt.Sprintf("%s/%s %s", def.Kind, def.Name, def.Digest)
 		switch def.Change {
 		case "created", "changed":
-			changed = append(changed, line)
+			changedDocuments = append(changedDocuments, NotedDocument{Kind: def.Kind, Name: def.Name, Digest: def.Digest})
 		case "removed":
-			removed = append(removed, line)
+			removedDocuments = append(removedDocuments, NotedDocument{Kind: def.Kind, Name: def.Name, Digest: def.Digest, Removed: true})
 		}
 	}
+	changed, removed := truncateForEvent(describeDocuments(changedDocuments)), truncateForEvent(describeDocuments(removedDocuments))
 	if len(changed)+len(removed) > 0 {
 		if err := s.o.Changed(ctx); err != nil {
 			s.o.Log.Error("could not update the consumers of task kinds or the schedules", "error", err)
 		}
-	}
-	changed, removed = truncateForEvent(changed), truncateForEvent(removed)
-	if len(changed)+len(removed) > 0 {
-		s.auditAction(ctx, Principal{Name: d.By}, events.VerbApply, applyNote{d.Source, d.Commit, d.Author, changed, removed, weakenedControls(applied), s.o.Definitions.Current().Digest})
+		note := ApplyNote{Source: d.Source, Commit: d.Commit, Author: d.Author, Weaker: weakenedControls(applied), Catalog: s.o.Definitions.Current().Digest}
+		note.Changed = note.addDocuments(changedDocuments)
+		note.Removed = note.addDocuments(removedDocuments)
+		s.auditAction(ctx, Principal{Name: d.By}, events.VerbApply, note)
 	}
 	h := events.Happening{By: d.By, Commit: d.Commit, Author: d.Author}
 	if len(changed) > 0 {

@@ -45,7 +45,7 @@ func (s *Service) checkMayReadArtifact(ctx context.Context, who Principal, diges
 		if r.Run("") {
 			return nil
 		}
-		return requestErrorf(events.CodeDenied, "%s may not read artifacts: that requires a permission on at least one workflow", who.Name)
+		return requestErrorf(events.CodeDenied, "%s is not allowed to read artifacts: that requires a permission on at least one workflow", who.Name)
 	}
 	if workflow, ok := s.workflowByArtifact.Load(digest); ok && r.Run(workflow.(string)) {
 		return nil
@@ -67,6 +67,6 @@ func (s *Service) checkMayReadArtifact(ctx context.Context, who Principal, diges
 	case err != nil:
 		return err
 	}
-	return requestErrorf(events.CodeDenied, "%s may not read artifact %s: it belongs to no run that %s may read; %s",
+	return requestErrorf(events.CodeDenied, "%s is not allowed to read artifact %s: it belongs to no run that %s may read; %s",
 		who.Name, digest, who.Name, s.denialReason(who, workflows.ActRunRead, workflows.Resource{}))
 }

@@ -2,7 +2,6 @@ package service
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -14,17 +13,6 @@ import (
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 )
-
-// applyNote is the audit log's entry for a change of definitions.
-type applyNote struct {
-	Source  string   `json:"source,omitempty"`
-	Commit  string   `json:"commit,omitempty"`
-	Author  string   `json:"author,omitempty"`
-	Changed []string `json:"changed,omitempty"` // "Workflow/release sha256:…"
-	Removed []string `json:"removed,omitempty"`
-	Weaker  []string `json:"weaker,omitempty"`  // descriptions of the controls that the change weakened
-	Catalog string   `json:"catalog,omitempty"` // digest of the active catalog after the change
-}
 
 // definitionReplay tracks the active definitions while the audit log is replayed.
 type definitionReplay struct {
@@ -39,8 +27,11 @@ func (s *Service) walkDefinitionChanges(ctx context.Context, fn func(p *definiti
 	p := &definitionReplay{s: s, active: map[string]string{}}
 	return audit.Diary(ctx, s.o.Audit, audit.Query{}, func(m *audit.Message) error {
 		for _, n := range m.Notes {
-			var b applyNote
-			if n.Verb != events.VerbApply || n.Status != events.StatusApplied || json.Unmarshal([]byte(n.What), &b) != nil {
+			if n.Verb != events.VerbApply || n.Status != events.StatusApplied {
+				continue
+			}
+			b, ok := DecodeApplyNote(n.What)
+			if !ok {
 				continue
 			}
 			c := events.DefinitionChange{Time: time.UnixMilli(n.At).UTC(), By: n.By, Source: b.Source, Commit: b.Commit, Author: b.Author}
@@ -58,20 +49,15 @@ func (s *Service) walkDefinitionChanges(ctx context.Context, fn func(p *definiti
 }
 
 // changedDocuments returns the documents that a note changed.
-func (p *definitionReplay) changedDocuments(ctx context.Context, b applyNote) (list []events.ChangedDefinition, err error) {
-	truncated := func(lines []string) bool { return len(lines) > 0 && !strings.Contains(lines[len(lines)-1], "/") } // "and 12 more"
-	if (truncated(b.Changed) || truncated(b.Removed)) && b.Catalog != "" {
+func (p *definitionReplay) changedDocuments(ctx context.Context, b ApplyNote) (list []events.ChangedDefinition, err error) {
+	if b.Omitted > 0 && b.Catalog != "" {
 		return p.diffCatalog(ctx, b.Catalog)
 	}
-	for _, line := range b.Changed {
-		if name, digest, ok := strings.Cut(line, " sha256:"); ok {
-			list = append(list, p.documentChange(name, "sha256:"+digest))
+	for _, d := range b.Documents {
+		if d.Removed {
+			d.Digest = ""
 		}
-	}
-	for _, line := range b.Removed {
-		if name, _, ok := strings.Cut(line, " sha256:"); ok {
-			list = append(list, p.documentChange(name, ""))
-		}
+		list = append(list, p.documentChange(d.Path(), d.Digest))
 	}
 	return list, nil
 }

@@ -60,17 +60,13 @@ func matchesAuditFilter(req *events.ReadAudit, e *events.AuditEntry, known func(
 // entryConcernsEnvironment reports whether an entry is a command to an environment
 // or a change of its definition, under any of its names.
 func entryConcernsEnvironment(e *events.AuditEntry, environment string, known func(string) string) bool {
-	var what struct {
-		Environment      string
-		Changed, Removed []string
-	}
+	var what struct{ Environment string }
 	if lookupOperation(e.Verb).Reads || json.Unmarshal([]byte(e.What), &what) != nil {
 		return false
 	}
-	return known(what.Environment) == environment || slices.ContainsFunc(slices.Concat(what.Changed, what.Removed), func(line string) bool {
-		name, _, _ := strings.Cut(line, " ")
-		name, ok := strings.CutPrefix(name, workflows.KindEnvironment+"/")
-		return ok && known(name) == environment
+	note, _ := DecodeApplyNote(e.What)
+	return known(what.Environment) == environment || slices.ContainsFunc(note.Documents, func(d NotedDocument) bool {
+		return d.Kind == workflows.KindEnvironment && known(d.Name) == environment
 	})
 }
 

@@ -107,7 +107,7 @@ func withoutSecrets(body []byte) []byte {
 // digest if it is too long.
 func redactRequest(body []byte) string {
 	if !json.Valid(body) {
-		return fmt.Sprintf("%d bytes that are no JSON", len(body))
+		return fmt.Sprintf("%d bytes that are not JSON", len(body))
 	}
 	body = withoutSecrets(body)
 	if len(body) > maxNotedRequestBytes {

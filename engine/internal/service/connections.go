@@ -194,8 +194,11 @@ func (s *Service) webhookURL(ctx context.Context, name string) (string, error) {
 func localAddressWarning(address string, c connect.Connection) string {
 	local := func(text string) bool {
 		u, err := url.Parse(text)
+		if err != nil {
+			return false
+		}
 		ip := net.ParseIP(u.Hostname())
-		return err == nil && (u.Hostname() == "localhost" || ip != nil && (ip.IsLoopback() || ip.IsUnspecified()))
+		return u.Hostname() == "localhost" || ip != nil && (ip.IsLoopback() || ip.IsUnspecified())
 	}
 	if c.Kind == connect.Slack || !local(address) || c.URL != "" && local(c.URL) {
 		return ""

@@ -159,7 +159,7 @@ func environmentView(name string, e *env.Environment) events.EnvironmentView {
 }
 
 func (s *Service) freeEnvironment(ctx context.Context, who Principal, req events.FreeEnvironment) (a events.Answer, err error) {
-	if err := s.checkScopedPermission(who, workflows.ActEnvFree, req.Environment); err != nil {
+	if err := s.checkScopedPermission(who, record.InEnvFree, req.Environment); err != nil {
 		return a, err
 	}
 	state, _, err := s.o.Owner.State(ctx, record.Environment, req.Environment)
@@ -191,7 +191,7 @@ func (s *Service) freeEnvironment(ctx context.Context, who Principal, req events
 // holdHandler returns the handler that sets or removes holds on an environment.
 func holdHandler(kind string) func(*Service, context.Context, Principal, events.HoldEnvironment) (events.Answer, error) {
 	return func(s *Service, ctx context.Context, who Principal, req events.HoldEnvironment) (a events.Answer, err error) {
-		if err := s.checkScopedPermission(who, workflows.ActEnvHold, req.Environment); err != nil {
+		if err := s.checkScopedPermission(who, kind, req.Environment); err != nil {
 			return a, err
 		}
 		if err := s.checkEnvironmentExists(req.Environment); err != nil {
@@ -226,16 +226,13 @@ func unknownNameError[T any](kind, name string, defined map[string]T) error {
 
 // checkScopedPermission enforces the stricter permissions of an installation with an
 // owner. The environment cannot do that itself, because it does not know the owner
-// and always uses the broad legacy scope.
-func (s *Service) checkScopedPermission(who Principal, action, environment string) error {
+// and always uses the broad legacy scope. kind is the kind of command.
+func (s *Service) checkScopedPermission(who Principal, kind, environment string) error {
+	action := actionByInputKind[kind]
 	if s.o.Definitions.Owner() == "" || s.hasPermission(who, action, workflows.EnvironmentOf(environment)) {
 		return nil
 	}
-	do := strings.TrimPrefix(action, "environment.") + " the environment"
-	if _, _, flag := workflows.CutFlagPlace(environment); flag && action == workflows.ActEnvHold {
-		do = "switch the flag"
-	}
-	return requestErrorf(events.CodeDenied, "%s may not %s %s: %s", who.Name, do, s.displayName(environment), s.denialReason(who, action, workflows.EnvironmentOf(environment)))
+	return requestErrorf(events.CodeDenied, "%s is not allowed to %s %s: %s", who.Name, commandPhrases[kind], s.displayName(environment), s.denialReason(who, action, workflows.EnvironmentOf(environment)))
 }
 
 func (s *Service) breakGlass(ctx context.Context, who Principal, req events.BreakGlass) (events.Answer, error) {

@@ -5,15 +5,18 @@ package service
 type object = map[string]any
 
 const (
-	exampleID     = "01976b3e9d1c4f6a51f0a9c2"
-	exampleDigest = "sha256:2c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae"
+	exampleID      = "01976b3e9d1c4f6a51f0a9c2"
+	exampleDigest  = "sha256:2c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae"
+	exampleSummary = "Waiting for release-manager to approve production (1 of 2 approvals)"
 )
 
 var (
 	exampleRun = object{"id": exampleID, "workflow": "release", "definition": exampleDigest, "title": "shop 9b2f1c", "status": "waiting",
 		"state": "approve", "requestedBy": "marta", "startedAt": "2026-05-04T09:30:00Z", "records": 14}
-	exampleWait = object{"state": "approve", "what": "approval", "summary": "waits for 1 more approval of role release-manager",
-		"missing": []any{"1 approval of role release-manager"}, "have": []any{"marta (release-manager)"}, "content": exampleDigest}
+	exampleWait = object{"state": "approve", "what": "approval", "summary": exampleSummary,
+		"missing": []any{"needs 1 more approval from release-manager"}, "have": []any{"ana (release-manager) approved at 09:41 UTC"}, "content": exampleDigest,
+		"environments": []any{"production"}, "seats": []any{object{"role": "release-manager", "count": 2, "taken": 1}}, "can": []any{"li"}, "people": examplePeople}
+	examplePeople  = []any{object{"user": "li", "roles": []any{"release-manager"}, "can": true}}
 	exampleMeasure = object{"deployments": 41, "perWeek": 3.2, "leadTime": object{"of": 40, "median": 19200, "slow": 86400}, "failed": 2, "failRate": 0.049,
 		"recovery": object{"of": 2, "median": 1080, "slow": 1500, "few": true}, "rework": 1, "reworkRate": 0.024}
 	exampleApplied = object{"kind": "Workflow", "name": "release", "digest": exampleDigest}
@@ -29,4 +32,4 @@ var exampleConnection = object{"name": "github", "kind": "github", "address": "h
 var examplePlan = object{"id": exampleID, "environment": "production", "commitsRemoved": 3,
 	"current":   object{"at": "2026-05-04T09:30:00Z", "artifact": exampleDigest, "run": exampleID, "status": "live"},
 	"target":    object{"at": "2026-05-03T14:00:00Z", "artifact": exampleDigest, "run": exampleID, "status": "replaced"},
-	"approvals": []any{object{"state": "approve", "missing": []string{"1 more release-manager"}, "can": []string{"li"}}}}
+	"approvals": []any{object{"state": "approve", "missing": []string{"needs 1 approval from release-manager"}, "can": []string{"li"}, "people": examplePeople}}}

@@ -73,7 +73,7 @@ func switchFlagHandler(kind string) func(*Service, context.Context, Principal, e
 				return a, err
 			}
 		}
-		if err := s.checkScopedPermission(who, workflows.ActEnvHold, place); err != nil {
+		if err := s.checkScopedPermission(who, kind, place); err != nil {
 			return a, err
 		}
 		return s.sendCommand(ctx, who, record.Environment, place, record.Input{ID: who.Name + ":" + req.ID, Kind: kind,

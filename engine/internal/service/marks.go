@@ -35,7 +35,7 @@ func (s *Service) changeMarks(ctx context.Context, who Principal, kind, id, arti
 			return !s.hasPermission(who, workflows.ActEnvHold, workflows.EnvironmentOf(name))
 		})
 		if len(mark.Environments) == 0 {
-			return events.Answer{}, requestErrorf(events.CodeDenied, "%s may not mark artifacts as bad or clear marks: that needs the permission %s for at least one environment", who.Name, workflows.ActEnvHold)
+			return events.Answer{}, requestErrorf(events.CodeDenied, "%s is not allowed to mark artifacts as bad or clear marks: that needs the permission %s for at least one environment", who.Name, workflows.ActEnvHold)
 		}
 	}
 	digest, err := s.resolveDigest(artifact)

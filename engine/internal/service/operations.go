@@ -95,7 +95,7 @@ var Operations = []Operation{
 		{ID: "explain-run", Path: "GET /v1/runs/{run}/why", Summary: "Explain a run",
 			About:    "Explains what a run is waiting for: the rule, what is satisfied, what is missing and who can act. For a finished run, explains how it ended. With at, explains one record: each condition that was evaluated and the values that it read.",
 			Fields:   "at",
-			Answered: object{"run": exampleRun, "short": "waits for 1 more approval", "waiting": []any{exampleWait}}},
+			Answered: object{"run": exampleRun, "short": exampleSummary, "waiting": []any{exampleWait}}},
 	}},
 	{Verb: events.VerbEval, contract: handledBy((*Service).evalExpression), Reads: true, HTTP: []Route{
 		{ID: "evaluate-on-run", Path: "GET /v1/runs/{run}/eval", Summary: "Evaluate an expression on a run",
@@ -230,7 +230,7 @@ var Operations = []Operation{
 			About:  "Returns a page of changes to definitions, oldest first, with the time, author, source and effect of each.",
 			Fields: "kind name by weaker from to after",
 			Answered: object{"changes": []any{object{"time": "2026-10-04T09:30:00Z", "by": "admin", "definitions": []any{object{"kind": "Roles", "name": "people", "change": "changed", "digest": exampleDigest}},
-				"meaning": []any{object{"text": "Roles, role release-manager: gained the member owner", "weaker": true}}}}}},
+				"meaning": []any{object{"kind": "Roles", "text": "Roles, role release-manager: member owner added", "weaker": true}}}}}},
 	}},
 	{Verb: events.VerbAuditVerify, contract: handledBy((*Service).verifyAudit), Reads: true, All: true, Long: true},
 	{Verb: events.VerbExport, contract: handledBy((*Service).exportRun), All: true, Noted: true},
@@ -257,7 +257,7 @@ var Operations = []Operation{
 		{ID: "list-workflows", Path: "GET /v1/workflows", Summary: "List workflows",
 			About:  "Lists the workflows that the caller may read, with their inputs and whether the caller may start a run.",
 			Errors: []int{404},
-			Answered: object{"workflows": []any{object{"name": "release", "description": "from a commit to production", "digest": exampleDigest, "start": true,
+			Answered: object{"workflows": []any{object{"name": "release", "description": "Deploys a commit to production", "digest": exampleDigest, "start": true,
 				"inputs": []any{object{"name": "commit", "type": "string", "pattern": "^[0-9a-f]{40}$"}}}}}},
 	}},
 	{Verb: events.VerbAccess, contract: handledBy((*Service).queryAccess), Reads: true, HTTP: []Route{
@@ -358,7 +358,7 @@ var Operations = []Operation{
 	{Verb: events.VerbFlags, contract: handledBy((*Service).handleListFlags), Reads: true, HTTP: []Route{
 		{ID: "list-flags", Path: "GET /v1/flags", Summary: "List feature flags",
 			About: "Lists the feature flags with their rollout in each environment, when and by which run it was set, and who switched the flag off.",
-			Answered: object{"flags": []any{object{"name": "new-checkout", "description": "the checkout in one page", "released": "on", "default": "off",
+			Answered: object{"flags": []any{object{"name": "new-checkout", "description": "Single-page checkout", "released": "on", "default": "off",
 				"environments": []any{object{"environment": "production", "share": 25, "since": "2026-11-23T15:15:37Z", "run": "01976b3e9d1c"}}}}}},
 	}},
 	{Verb: events.VerbFlagOff, contract: handledBy(switchFlagHandler(record.InFlagOff)), Noted: true, HTTP: []Route{

@@ -35,7 +35,7 @@ func (s *Service) resolveReadableRun(ctx context.Context, who Principal, prefix 
 // readDeniedError returns the error for a denied read of a definition or its data,
 // naming the permission that would allow it.
 func (s *Service) readDeniedError(who Principal, kind, name, what string) error {
-	return requestErrorf(events.CodeDenied, "%s may not read %s: %s", who.Name, what, s.denialReason(who, workflows.ActRunRead, s.o.Definitions.Current().ToRead(kind, name)))
+	return requestErrorf(events.CodeDenied, "%s is not allowed to read %s: %s", who.Name, what, s.denialReason(who, workflows.ActRunRead, s.o.Definitions.Current().ToRead(kind, name)))
 }
 
 // filterReadableDocuments returns the documents that r may read. Everyone may read

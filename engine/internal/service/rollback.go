@@ -59,7 +59,7 @@ func (s *Service) redeploy(ctx context.Context, who Principal, kind string, req 
 		return nil, requestErrorf(events.CodeConflict, "%s has changed since the rollback was planned, so nothing was started; review the new plan and try again", name)
 	}
 	if req.Hold && !r.plan.MayHold {
-		return nil, requestErrorf(events.CodeDenied, "%s may not hold %s, so nothing was started: %s", who.Name, name, s.denialReason(who, workflows.ActEnvHold, workflows.EnvironmentOf(req.Environment)))
+		return nil, requestErrorf(events.CodeDenied, "%s is not allowed to hold %s, so nothing was started: %s", who.Name, name, s.denialReason(who, workflows.ActEnvHold, workflows.EnvironmentOf(req.Environment)))
 	}
 	r.start.Run, r.start.Redeploy.Reason = id, req.Reason
 	if err := s.addSecretInputs(ctx, who, r, req.Secrets); err != nil {

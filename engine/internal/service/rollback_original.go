@@ -39,7 +39,7 @@ func (s *Service) checkOtherSources(ctx context.Context, who Principal, r *redep
 // checkMayRedeploy returns an error unless a principal may retry a run.
 func (s *Service) checkMayRedeploy(who Principal, st *run.State, d run.Definitions) error {
 	if resource := workflows.RunOf(d.Workflow); !s.hasPermission(who, workflows.ActRunRetry, resource) {
-		return requestErrorf(events.CodeDenied, "%s may not roll back or restart deployments of %s: %s", who.Name, st.Workflow, s.denialReason(who, workflows.ActRunRetry, resource))
+		return requestErrorf(events.CodeDenied, "%s is not allowed to roll back or restart deployments of %s: %s", who.Name, st.Workflow, s.denialReason(who, workflows.ActRunRetry, resource))
 	}
 	return nil
 }

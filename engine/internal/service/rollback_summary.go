@@ -25,7 +25,7 @@ func (s *Service) completePlan(ctx context.Context, who Principal, r *redeployme
 	}
 	cat := s.o.Definitions.Current()
 	for i := range plan.Approvals {
-		reason := events.WaitReason{Can: plan.Approvals[i].Can}
+		reason := events.WaitReason{Can: plan.Approvals[i].Can, People: plan.Approvals[i].People}
 		s.excludeUsersWithoutLogin(&reason)
 		plan.Approvals[i].Can = reason.Can
 	}

@@ -24,11 +24,11 @@ metadata: {name: release}
 spec:
   inputs:
     size: {type: int, default: 1}
-    token: {type: string, secret: true, pattern: '^t', default: ''}
+    token: {type: string, secret: true, pattern: '^(t|$)', default: ''}
   initial: ask
   states:
-    ask: {approval: {quorum: [{role: managers, count: 2}], expires: 1h}, next: ship, onFail: stopped}
-    ship: {deploy: {environment: production, strategy: recreate, artifact: 'sha256:aa'}, next: done, onFail: stopped}
+    ask: {approval: {quorum: [{role: managers, count: 2}], environments: [production], expires: 1h}, next: ship, onFail: stopped}
+    ship: {deploy: {environment: production, strategy: recreate, artifact: 'sha256:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa'}, next: done, onFail: stopped}
     done: {final: succeeded}
     stopped: {final: failed}
 ---
@@ -45,7 +45,11 @@ spec:
 
 func newActionsEngine(t *testing.T) *testEngine {
 	s := startTestEngine(t, t.TempDir())
-	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: actionDefinitionsYAML}}}, nil)
+	var applied events.Applied
+	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "d.yaml", Content: actionDefinitionsYAML}}}, &applied)
+	if slices.ContainsFunc(applied.Definitions, func(d events.Definition) bool { return d.Change != "created" }) {
+		t.Fatalf("%+v", applied)
+	}
 	return s
 }
 
@@ -141,6 +145,21 @@ func TestRunActions_MatchAcceptedRequests(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestRunActions_AvailableAfterWorkflowDeleted(t *testing.T) {
+	t.Parallel()
+	s := newActionsEngine(t)
+	var r events.RunView
+	s.asAdmin(events.VerbStart, events.StartRun{ID: "1", Workflow: "release"}, &r)
+	renamed := strings.Replace(actionDefinitionsYAML, "name: release", "name: other", 1)
+	s.asAdmin(events.VerbApply, events.Apply{ID: "2", Prune: true, Files: []events.SourceFile{{Name: "d.yaml", Content: renamed}}}, nil)
+	if a := s.request(s.admin, events.AdminSubject("admin", events.VerbStart), events.StartRun{ID: "2", Workflow: "release"}); a.Missing() != events.MissingWorkflow {
+		t.Fatalf("the workflow was not deleted: %+v", a)
+	}
+	if s.asAdmin(events.VerbGet, events.GetRun{Run: r.ID}, &r); !r.Allows(events.ActionPause) || !r.Allows(events.ActionCancel) {
+		t.Errorf("got actions %q, want pause and cancel", r.Actions)
 	}
 }
 

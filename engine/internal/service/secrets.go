@@ -26,7 +26,7 @@ const (
 // maskSecretInputs replaces the secret inputs of a run with masks. It stores their
 // values only if the principal may do the action.
 func (s *Service) maskSecretInputs(ctx context.Context, who Principal, action, id string, wf *workflows.Workflow, inputs record.Values) (record.Values, error) {
-	if problems := secretInputErrors(wf, inputs); len(problems) > 0 {
+	if problems := SecretInputErrors(wf, inputs); len(problems) > 0 {
 		invalid := events.InputErrors{Workflow: wf.Metadata.Name, Errors: problems}
 		return nil, &answerError{withResult(events.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: invalid.Error()}, invalid)}
 	}
@@ -52,9 +52,9 @@ func missingSecretsError(reason string, names []string) error {
 	return &answerError{withResult(a, events.SecretsNeeded{Secrets: names})}
 }
 
-// secretInputErrors returns the problems with the values of secret inputs. The
+// SecretInputErrors returns the problems with the values of secret inputs. The
 // messages never contain a value.
-func secretInputErrors(wf *workflows.Workflow, inputs record.Values) (problems []events.InputError) {
+func SecretInputErrors(wf *workflows.Workflow, inputs record.Values) (problems []events.InputError) {
 	for _, name := range slices.Sorted(maps.Keys(inputs)) {
 		_, secrets, err := run.HideSecrets(wf, record.Values{name: inputs[name]}, func(input, _ string) string { return input })
 		value, isString := inputs[name].(string)

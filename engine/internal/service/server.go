@@ -43,7 +43,7 @@ func (s *Service) collectServerInfo(ctx context.Context) events.ServerInfo {
 	return info
 }
 
-// acceptClock resumes the timers that engines suspended because they could not trust
+// acceptClock resumes the timers that engines paused because they could not trust
 // their clocks.
 func (s *Service) acceptClock(ctx context.Context, who Principal, req events.AcceptClock) (*events.ClockAccepted, error) {
 	engines, err := s.o.AcceptClock(ctx)

@@ -82,7 +82,7 @@ type Options struct {
 	OtherEpochs func(ctx context.Context, by string, req events.NewEpoch) ([]events.Epoch, error)
 	// AcceptClock makes all engines trust their clocks.
 	AcceptClock func(ctx context.Context) ([]events.EngineClock, error)
-	// TimersHeld returns why the timers of a run are suspended, or "".
+	// TimersHeld returns why the timers of a run are paused, or "".
 	TimersHeld func(run string) string
 	// Hello forwards each worker announcement to the other engines. It may be nil.
 	Hello func(pool string, h events.Hello)

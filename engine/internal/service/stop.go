@@ -30,7 +30,7 @@ func (s *Service) stopEnvironment(ctx context.Context, who Principal, req events
 		return nil, err
 	}
 	if !s.hasPermission(who, workflows.ActRunRetry, workflows.RunOf(d.Workflow)) {
-		return nil, requestErrorf(events.CodeDenied, "%s may not stop what %s deploys: that requires the permission %s", who.Name, st.Workflow, workflows.ActRunRetry)
+		return nil, requestErrorf(events.CodeDenied, "%s is not allowed to stop what %s deploys: that requires the permission %s", who.Name, st.Workflow, workflows.ActRunRetry)
 	}
 	effect, _ := replacedDeployment{deployment: e.Deployed}.findEffect(st, e.Name)
 	req.Environment = s.displayName(req.Environment)

@@ -34,7 +34,7 @@ func (s *Service) explainRun(ctx context.Context, who Principal, req events.GetR
 	s.addTaskProgress(ctx, st.ID, tasks)
 	for i, r := range view.Waiting {
 		for _, t := range tasks {
-			if r.What == "task" && t.State == r.State && t.Progress != "" {
+			if r.What == events.WaitTask && t.State == r.State && t.Progress != "" {
 				view.Waiting[i].Progress = t.Progress
 			}
 		}
@@ -87,29 +87,29 @@ func (s *Service) completeWaitReasons(ctx context.Context, keys func() []string,
 	defer cancel()
 	for i := range waiting {
 		w := &waiting[i]
-		if held != "" && w.Until != nil && w.What != "window" {
+		if held != "" && w.Until != nil && w.What != events.WaitWindow {
 			w.Notes = append(w.Notes, render.Capitalize(held))
 		}
 		switch w.What {
-		case "approval":
+		case events.WaitApproval:
 			s.excludeUsersWithoutLogin(w)
 			s.addUnservedWarning(d, st, w)
 			s.addMarkWarnings(d, st, w)
-		case "child":
+		case events.WaitChild:
 			if !s.awaitChildRun(childCtx, w.Run) {
 				w.Code, w.Next = events.WaitCodeStarting, nil
 			}
-		case "lock", "window":
+		case events.WaitLock, events.WaitWindow:
 			if e := s.o.Index.Environment(s.o.Definitions.Current().Known(w.Environment)); e != nil {
 				s.addQueuePosition(id, &e.Line, w)
 				s.addKeptLockAdvice(ctx, w)
 			}
-		case "key":
+		case events.WaitKey:
 			state, _, err := s.o.Owner.State(ctx, record.Key, w.Key)
 			if k, ok := state.(*env.Key); ok && err == nil && k != nil {
 				s.addQueuePosition(id, &k.Line, w)
 			}
-		case "worker":
+		case events.WaitWorker:
 			n := s.workers.countServing(w.Pool, w.Kind)
 			w.Workers = &n
 			if untrusting := s.untrustingWorkers(keys, w.Pool, w.Kind); n > 0 && len(untrusting) == n {
@@ -163,19 +163,15 @@ func (s *Service) untrustingWorkers(keys func() []string, pool, kind string) (na
 // left, from the eligible approvers to the ineligible ones.
 func (s *Service) excludeUsersWithoutLogin(w *events.WaitReason) {
 	cat := s.o.Definitions.Current()
-	w.Can = slices.DeleteFunc(w.Can, func(who string) bool {
-		if strings.HasPrefix(who, "members of ") || slices.ContainsFunc(cat.NamesOf(who), s.o.Broker.HasLogin) || s.canActInChat(cat, who) {
-			return false
+	for i := range w.People {
+		p := &w.People[i]
+		if !p.Can || p.User == "" || slices.ContainsFunc(cat.NamesOf(p.User), s.o.Broker.HasLogin) || s.canActInChat(cat, p.User) {
+			continue
 		}
-		why := who + " has no credential"
-		w.Cannot = append(w.Cannot, why)
-		for i := range w.People {
-			if p := &w.People[i]; p.User == who {
-				p.Can, p.Code, p.Reason = false, events.CannotCredential, why
-			}
-		}
-		return true
-	})
+		p.Can, p.Code, p.Reason = false, events.CannotCredential, p.User+" has no credential"
+		w.Can = slices.DeleteFunc(w.Can, func(who string) bool { return who == p.User })
+		w.Cannot = append(w.Cannot, p.Reason)
+	}
 }
 
 // addUnservedWarning warns on an approval if a later state has no live worker to run

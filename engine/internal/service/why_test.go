@@ -13,23 +13,28 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
+// stoppedClock is an Owner that only tells the time.
+type stoppedClock struct{ Owner }
+
+func (stoppedClock) Now() int64 { return 0 }
+
 // A run starts its child with a message, so it knows the child's ID before the child
 // exists.
 func TestCompleteWaitReasons_WaitsForChildRun(t *testing.T) {
-	s := &Service{o: Options{Index: index.New(), TimersHeld: func(string) string { return "" }}}
-	child := events.WaitReason{What: "child", Run: "inner", Summary: "waits for run inner", Next: []string{"penstock why inner"}}
+	s := &Service{o: Options{Owner: stoppedClock{}, Index: index.New(), TimersHeld: func(string) string { return "" }}}
+	child := events.WaitReason{What: events.WaitChild, Run: "inner", Next: []string{"penstock why inner"}}
 
 	outer := &run.State{ID: "outer"}
 	over, cancel := context.WithCancel(t.Context())
 	cancel()
 	waiting := []events.WaitReason{child}
-	if s.completeWaitReasons(over, nil, run.Definitions{}, outer, waiting); waiting[0].Summary != "waits for run inner; it has not begun yet" || waiting[0].Next != nil {
+	if s.completeWaitReasons(over, nil, run.Definitions{}, outer, waiting); waiting[0].Code != events.WaitCodeStarting || waiting[0].Next != nil {
 		t.Errorf("before the child has begun: %+v", waiting[0])
 	}
 
 	go s.o.Index.Observe(partition.Entry{Aggregate: record.Run, ID: "inner", V: 1})
 	waiting = []events.WaitReason{child}
-	if s.completeWaitReasons(t.Context(), nil, run.Definitions{}, outer, waiting); !s.o.Index.Has("inner") || waiting[0].Summary != child.Summary || len(waiting[0].Next) != 1 {
+	if s.completeWaitReasons(t.Context(), nil, run.Definitions{}, outer, waiting); !s.o.Index.Has("inner") || waiting[0].Summary != "Waiting for run inner" || len(waiting[0].Next) != 1 {
 		t.Errorf("when it begins: %+v", waiting[0])
 	}
 }
@@ -58,7 +63,7 @@ spec:
 	said := func() string {
 		var w events.WaitReason
 		s.addUnservedWarning(d, &run.State{}, &w)
-		return w.Summary
+		return strings.Join(w.Notes, "; ")
 	}
 	hello := func(target string) {
 		s.workers.recordHello(events.DefaultPool, events.Hello{Worker: target, Kinds: []string{"deploy"}, TargetKinds: []string{target}})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -69,7 +70,7 @@ func limitResultSize(r events.Result) (*events.Result, error) {
 			Message: fmt.Sprintf("the result is too large: %d bytes with %d bytes of outputs, but the limits are %d and %d; store large data in an artifact",
 				len(whole), len(outputs), maxResultBytes, maxOutputsBytes)}}, nil
 	}
-	return &events.Result{Outcome: r.Outcome, Error: &events.TaskError{Code: truncateUTF8(r.Error.Code, 100), Message: truncateUTF8(r.Error.Message, maxErrorMessageBytes),
+	return &events.Result{Outcome: r.Outcome, Error: &events.TaskError{Code: render.TruncateBytes(r.Error.Code, 100), Message: render.TruncateBytes(r.Error.Message, maxErrorMessageBytes),
 		Retryable: r.Error.Retryable}}, nil
 }
 
@@ -80,13 +81,8 @@ func successToFailure(outcome string) string {
 	return outcome
 }
 
-// truncateUTF8 cuts s to at most n bytes, at a character boundary.
-func truncateUTF8(s string, n int) string {
-	return strings.ToValidUTF8(s[:min(len(s), n)], "")
-}
-
 func (s *Service) heartbeatAttempt(ctx context.Context, who Principal, req events.HeartbeatRequest) (events.Answer, error) {
-	req.Worker, req.Progress = qualifiedWorkerName(who, req.Worker), truncateUTF8(req.Progress, maxProgressBytes)
+	req.Worker, req.Progress = qualifiedWorkerName(who, req.Worker), render.TruncateBytes(req.Progress, maxProgressBytes)
 	return s.o.Owner.Heartbeat(ctx, req), nil
 }
 
