@@ -76,7 +76,7 @@ func TestOrder_PendingApprovalEndsWhenAllDeploymentsAreOutdated(t *testing.T) {
 	s.restartEngine()
 	s.releaseAndApprove("v3")
 	s.wantRun(older, events.Superseded, "newer version")
-	s.wantRun(signoff, "", "waits for approval") // no deployment remains
+	s.wantRun(signoff, "", "Waiting for managers to approve") // no deployment remains
 	s.verifyRecords()
 }
 

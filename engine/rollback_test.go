@@ -228,7 +228,7 @@ func TestRollback_WaitsForALockThatAnInconclusiveTaskLeft(t *testing.T) {
 	s.startRelease("shop", "v3")
 	s.overrideResult = nil
 	started := s.rollBack("ana", productionRollback)
-	s.wantRun(started.Run.ID, "", "keeps it")
+	s.wantRun(started.Run.ID, "", "has ended but still holds the lock")
 	if got := strings.Join(started.Plan.Blockers, " "); !strings.Contains(got, "penstock environments free production") {
 		t.Errorf("the blockers are %q", got)
 	}
@@ -247,14 +247,14 @@ func TestRollback_NeedsPermissionApprovalAndRules(t *testing.T) {
 	s.wantRejected("dev", events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "production"}, events.CodeDenied, "run.retry")
 	started := s.rollBack("ana", productionRollback)
 	id := started.Run.ID
-	if got := started.Plan.Approvals; len(got) != 1 || got[0].Missing[0] != "1 more managers" || len(started.Plan.Blockers) > 0 {
+	if got := started.Plan.Approvals; len(got) != 1 || got[0].Missing[0] != "needs 1 approval from managers" || len(started.Plan.Blockers) > 0 {
 		t.Errorf("the plan is %+v", started.Plan)
 	}
 	s.wantRun(id, "", "removes 1 commit")
-	s.wantRejected("ana", events.VerbDecide, events.Decide{ID: "own", Run: id, Decision: events.Approve, Content: s.runState(id).Open.Content}, events.CodeDenied, "starter")
+	s.wantRejected("ana", events.VerbDecide, events.Decide{ID: "own", Run: id, Decision: events.Approve, Content: s.runState(id).Open.Content}, events.CodeDenied, "ana started this run")
 	s.apply(environmentDoc("production", "windows: {freeze: [{from: '2000-01-01', to: '2999-01-01'}]}"))
 	s.approve("li", id)
-	s.wantRun(id, "", "closed") // the original's break-glass access is not inherited
+	s.wantRun(id, "", "deployments are frozen") // the original's break-glass access is not inherited
 	s.wantDeployed("production", "v1 v2")
 }
 
@@ -274,7 +274,7 @@ spec:
 		`ship: {workflow: {name: ship, inputs: {artifact: '${{ build.digest }}'}}, next: done, onFail: stopped}`))
 	s.releaseAndApprove("v1", "v3")
 	id := s.rollBack("tess", productionRollback).Run.ID
-	s.wantRun(id, "", "1 more managers")
+	s.wantRun(id, "", "Waiting for managers to approve")
 	s.approve("li", id)
 	s.wantDeployed("production", "v1 v3 v1")
 	s.wantRun(s.restart("tess", "production").Run.ID, events.Succeeded, "")
@@ -298,7 +298,7 @@ func TestRestart_KeepsApprovalsThatStillStand(t *testing.T) {
 
 	s.apply(strings.Replace(harnessRolesYAML, "[ana, li]", "[ana, max]", 1))
 	restart := s.restart("tess", "production").Run.ID
-	s.wantRun(restart, "", "waits for approval")
+	s.wantRun(restart, "", "Waiting for approval")
 	s.approve("max", restart)
 	s.wantDeployed("production", "v1 v1 v1")
 	s.verifyRecords()
@@ -349,7 +349,7 @@ func TestRollback_ExpeditedRoles(t *testing.T) {
 	s.mustSucceed("li", events.VerbReview, events.ReviewRun{ID: "r", Run: started.Run.ID, Comment: "fine"}, nil)
 
 	s.mustSucceed("jonas", events.VerbRetry, s.history("production", false)[0].Again("again", ""), nil)
-	s.wantRun(started.Run.ID, "", "waits for approval") // a retry is never expedited
+	s.wantRun(started.Run.ID, "", "Waiting for approval") // a retry is never expedited
 	s.verifyRecords()
 }
 
@@ -388,8 +388,8 @@ func TestRollback_Hold(t *testing.T) {
 	if repeat.Run.ID != first.Run.ID || repeat.Plan.ID != first.Plan.ID {
 		t.Errorf("a repeated request gave %+v", repeat)
 	}
-	s.wantRun(s.publishMerge("shop", "v4", time.Time{}), "", "held by ana")
-	s.wantRun(s.rollBack("li", productionRollback).Run.ID, "", "held by ana")
+	s.wantRun(s.publishMerge("shop", "v4", time.Time{}), "", "ana put it on hold")
+	s.wantRun(s.rollBack("li", productionRollback).Run.ID, "", "ana put it on hold")
 	s.wantDeployed("production", "v1 v2 v3 v2")
 }
 
@@ -401,7 +401,7 @@ func TestRollback_HoldTakesOverFromAFailedRollback(t *testing.T) {
 	s.wantRun(s.rollBack("ana", req).Run.ID, events.Failed, "")
 	s.overrideResult = nil
 	s.wantRun(s.rollBack("ana", req).Run.ID, events.Succeeded, "")
-	s.wantRun(s.publishMerge("shop", "v3", time.Time{}), "", "held by ana")
+	s.wantRun(s.publishMerge("shop", "v3", time.Time{}), "", "ana put it on hold")
 }
 
 func TestRollback_CanceledOneLeavesTheQueue(t *testing.T) {

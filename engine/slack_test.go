@@ -103,7 +103,7 @@ func TestSlack_ApprovesRun(t *testing.T) {
 	if err := m.broker.RevokePrincipal(bus.KindUser, "marta"); err != nil {
 		t.Fatal(err)
 	}
-	told("UMARTA", "the credential of user marta was revoked")
+	told("UMARTA", "the credential of marta was revoked")
 	if _, err := m.broker.AddPrincipal(bus.KindUser, "marta", ""); err != nil {
 		t.Fatal(err)
 	}

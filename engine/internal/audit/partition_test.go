@@ -285,7 +285,7 @@ func TestForgedRecordIsDetected(t *testing.T) {
 	f.appendRecord(&r)
 	l.runUntilCaughtUp(l.newWriter("a"))
 	got := f.verify(l.log, events.Partition(record.Run, "x"))
-	if len(got.Problems) == 0 || !strings.Contains(got.Problems[0], "decided again") {
+	if !strings.Contains(strings.Join(got.Problems, "\n"), "the replay differs in its response") {
 		t.Errorf("got %v", got.Problems)
 	}
 	if got.Broken() != nil { // it could also be a bug in the core, and nothing was altered

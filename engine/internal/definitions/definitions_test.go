@@ -224,9 +224,9 @@ func TestApply_WarnsAboutSubmittedAndAffectedDocuments(t *testing.T) {
 			t.Errorf("%s: told %s", what, text)
 		}
 	}
-	told("what is new", []parse.File{loose, people("ana, li, marta")}, "loose.yaml:7:5: warning: the state a may have no transition")
+	told("what is new", []parse.File{loose, people("ana, li, marta")}, `loose.yaml:7:5: warning: state "a" may have no transition`)
 	told("something else", []parse.File{workflowFile("one", "notify")})
-	told("the same again", []parse.File{loose}, "loose.yaml:7:5: warning: the state a may have no transition")
+	told("the same again", []parse.File{loose}, `loose.yaml:7:5: warning: state "a" may have no transition`)
 	told("what makes another doubtful", []parse.File{people("ana, li")}, "loose.yaml:7", "warning", "lead")
 
 	asked := ""

@@ -64,7 +64,7 @@ func TestPrune_RemovesOnlyOwnDocuments(t *testing.T) {
 	apply(t, s, workflowFile("four", "notify"))
 	applied := applyFromSource(t, s, "folder:/a", workflowFile("two", "notify"))
 	assertEqual(t, "the change", describeOutcomes(applied), "one removed")
-	all := "four of , three of folder:/b, two of folder:/a"
+	all := "four of , three of folder:/b, two in folder:/a"
 	assertEqual(t, "in force", describeActive(s), all)
 	assertEqual(t, "in force after a restart", describeActive(openStore(t, kv)), all)
 	if cat, err := openStore(t, kv).ByDigest(pinned.Digest); err != nil || cat.Workflows["one"] == nil {
@@ -85,7 +85,7 @@ func TestPrune_SkippedWhileSourceIsPartlyUnreadable(t *testing.T) {
 		if applied := applyFromSource(t, s, "folder:/a", files...); applied.Text == "" || strings.Contains(describeOutcomes(applied), "removed") {
 			t.Errorf("%s: %s told %q", name, describeOutcomes(applied), applied.Text)
 		}
-		assertEqual(t, name, describeActive(s), "one of folder:/a, two of folder:/a")
+		assertEqual(t, name, describeActive(s), "one of folder:/a, two in folder:/a")
 	}
 }
 
@@ -164,7 +164,7 @@ spec:
 `)
 	applyFromSource(t, s, "folder:/a", roles("manager: {users: [marta]}"))
 	applyFromSource(t, s, "folder:/b", asks)
-	for held, problem := range map[string]string{"manager: {}": "no eligible user has that role", "boss: {users: [marta]}": "there is no role manager"} {
+	for held, problem := range map[string]string{"manager: {}": "no eligible user has that role", "boss: {users: [marta]}": `role "manager" not found`} {
 		applied := applyFromSource(t, s, "folder:/a", roles(held), workflowFile("one", "notify"))
 		if !strings.Contains(describeOutcomes(applied), "acme changed") || !strings.Contains(applied.Text, problem) {
 			t.Errorf("%s: %s, told %q", held, describeOutcomes(applied), applied.Text)
@@ -216,10 +216,10 @@ func TestApply_FirstSourceWins(t *testing.T) {
 	applyFromSource(t, s, "folder:/a", workflowFile("one", "notify"))
 	applied := applyFromSource(t, s, "folder:/b", workflowFile("one", "notify"), workflowFile("two", "notify"))
 	assertEqual(t, "the change", describeOutcomes(applied), "one refused, two created")
-	if !strings.Contains(applied.Text, "Workflow one is already defined at one.yaml:1:1 of folder:/a") {
+	if !strings.Contains(applied.Text, "Workflow one is already defined at one.yaml:1:1 in folder:/a") {
 		t.Errorf("told %q", applied.Text)
 	}
-	if applied := apply(t, s, workflowFile("one", "notify")); !strings.Contains(applied.Text, "of folder:/a") {
+	if applied := apply(t, s, workflowFile("one", "notify")); !strings.Contains(applied.Text, "in folder:/a") {
 		t.Errorf("who applies it is told %q", applied.Text)
 	}
 	applyFromSource(t, s, "folder:/a", workflowFile("other", "notify"))

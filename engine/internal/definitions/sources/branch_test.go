@@ -213,7 +213,7 @@ func TestFirstSourceWinsUntilItRemovesDocument(t *testing.T) {
 	r.commit("one.yaml", workflow("one", "of the repository"))
 	r.commit("two.yaml", workflow("two", ""))
 	s := startEngine(t, engine.Options{Workflows: []string{dir, "git+file://" + r.dir}, WorkflowsPoll: time.Second})
-	if h := s.waitForEvent(events.DefinitionRefused); !strings.Contains(strings.Join(h.Reasons, "\n"), "Workflow one is already defined at "+filepath.ToSlash(dir)+"/one.yaml:1:1 of folder:"+dir) {
+	if h := s.waitForEvent(events.DefinitionRefused); !strings.Contains(strings.Join(h.Reasons, "\n"), "Workflow one is already defined at "+filepath.ToSlash(dir)+"/one.yaml:1:1 in folder:"+dir) {
 		t.Errorf("the second is told %v", h.Reasons)
 	}
 	s.assertEqual("the first has it", s.definition("one").Source, "folder:"+dir)
