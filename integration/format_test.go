@@ -272,7 +272,7 @@ func diffResponses(want, got any, path ...string) (out []string) {
 			return out
 		}
 		for _, k := range slices.Sorted(maps.Keys(w)) {
-			if k == "can" && w["what"] == events.WaitWindow && g[k] != nil { // sentences, not the usernames of an approval
+			if isDescription(w, k) && g[k] != nil {
 				continue
 			}
 			if _, there := g[k]; there || !isZeroJSON(w[k]) {
@@ -300,9 +300,16 @@ func diffResponses(want, got any, path ...string) (out []string) {
 
 func isZeroJSON(v any) bool { return v == nil || v == false || v == "" || v == 0.0 }
 
+// isDescription reports whether a field that usually holds usernames or an expression
+// holds rendered text in this object.
+func isDescription(object map[string]any, field string) bool {
+	return field == "can" && object["what"] == events.WaitWindow || field == "source" && object["name"] == "quorum"
+}
+
 // renderedPaths matches the other fields whose text is rendered on request: a run's
-// status line, why a user cannot approve, and the description of a definition change.
-var renderedPaths = regexp.MustCompile(`^(list \w+|runs \w+ run) short$| waiting \d+ people \d+ reason$|^audit/definitions changes \d+ meaning \d+ text$`)
+// status line, why a user cannot approve, and the descriptions of a definition change
+// and of a permission's scope.
+var renderedPaths = regexp.MustCompile(`^(list \w+|runs \w+ run) short$| waiting \d+ people \d+ reason$|^audit/definitions changes \d+ meaning \d+ text$|^access grants \d+ for$`)
 
 // isMessageField reports whether path leads to text that is rendered on request.
 func isMessageField(path []string) bool {

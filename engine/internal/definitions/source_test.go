@@ -64,7 +64,7 @@ func TestPrune_RemovesOnlyOwnDocuments(t *testing.T) {
 	apply(t, s, workflowFile("four", "notify"))
 	applied := applyFromSource(t, s, "folder:/a", workflowFile("two", "notify"))
 	assertEqual(t, "the change", describeOutcomes(applied), "one removed")
-	all := "four of , three of folder:/b, two in folder:/a"
+	all := "four of , three of folder:/b, two of folder:/a"
 	assertEqual(t, "in force", describeActive(s), all)
 	assertEqual(t, "in force after a restart", describeActive(openStore(t, kv)), all)
 	if cat, err := openStore(t, kv).ByDigest(pinned.Digest); err != nil || cat.Workflows["one"] == nil {
@@ -85,7 +85,7 @@ func TestPrune_SkippedWhileSourceIsPartlyUnreadable(t *testing.T) {
 		if applied := applyFromSource(t, s, "folder:/a", files...); applied.Text == "" || strings.Contains(describeOutcomes(applied), "removed") {
 			t.Errorf("%s: %s told %q", name, describeOutcomes(applied), applied.Text)
 		}
-		assertEqual(t, name, describeActive(s), "one of folder:/a, two in folder:/a")
+		assertEqual(t, name, describeActive(s), "one of folder:/a, two of folder:/a")
 	}
 }
 

@@ -129,7 +129,7 @@ func TestOversizedInputsAreRejectedByName(t *testing.T) {
 	f := startOwnerWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: staticCatalogs{compile(t, wideWorkflow(1, ""))}, Instance: "e1"})
 	a := f.Do(t.Context(), record.Run, "r1", record.Input{ID: "start", Kind: record.InStart, By: "admin", Admin: true,
 		Start: &record.Start{Run: "r1", Workflow: "broad", Inputs: record.Values{"text": strings.Repeat("x", 700_000)}}})
-	if a.Status != events.StatusError || a.Code != events.CodeInvalid || !strings.Contains(a.Reason, `input "text" has 700`) || !strings.Contains(a.Reason, "262144") {
+	if a.Status != events.StatusError || a.Code != events.CodeInvalid || !strings.Contains(a.Reason, `input "text" is too large (700`) || !strings.Contains(a.Reason, "262144") {
 		t.Errorf("%s %s: %.400s", a.Status, a.Code, a.Reason)
 	}
 }
