@@ -258,7 +258,7 @@ func TestDemo_KeepLeavesServerRunning(t *testing.T) {
 func TestDemo_InterruptCleansUp(t *testing.T) {
 	dir, penstock := setUpDemoTest(t)
 	var cmd *exec.Cmd
-	out := &outputWatcher{trigger: "starts run"} // printed when go build starts
+	out := &outputWatcher{trigger: "Started 1 run"} // printed when go build starts
 	cmd = newDemoCommand(t, penstock, out, "--yes")
 	out.onMatch = func() {
 		for range 2 { // a second Ctrl-C must not skip cleanup
