@@ -33,7 +33,7 @@ func TestText_DecodesEncodings(t *testing.T) {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
 	}
-	for name, p := range map[string]string{"Windows-1252": "{\n\"name\": \"J\xfcrgen\"}", "half a letter": "\xff\xfea"} {
+	for name, p := range map[string]string{"Windows-1252": "{\n\"name\": \"J\xfcrgen\"}", "incomplete character": "\xff\xfea"} {
 		if _, err := events.Text([]byte(p)); err == nil || !strings.Contains(err.Error(), "save it as UTF-8") {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -302,7 +302,7 @@ func TestEventStream_RejectsInvalidQuery(t *testing.T) {
 	for _, route := range []string{"GET /v1/events?after=x", "GET /v1/events?after=-1", "GET /v1/events?type=run.started", "GET /v1/events?after=1&after=2", "GET /v1/events?a=%zz"} {
 		wantProblem(t, doRequest(t, New(testOptions(newFakeEventService(0))), "t-user", route, ""), 400, "invalid")
 	}
-	h := New(testOptions(fixedAnswerService(events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "there is no run"})))
+	h := New(testOptions(fixedAnswerService(events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "run not found"})))
 	wantProblem(t, doRequest(t, h, "t-user", "GET /v1/events?run=zz", ""), 404, "not_found")
 }
 

@@ -57,7 +57,7 @@ func TestPublishEvent_ChecksUserPermission(t *testing.T) {
 	if w.Code != 202 || got.verb != events.VerbPublish || got.body != oneEvent || len(f.ingested) != 0 {
 		t.Errorf("%d %s, asked %+v", w.Code, w.Body, got)
 	}
-	h := New(testOptions(fixedAnswerService(events.Answer{Status: events.StatusError, Code: events.CodeDenied, Reason: "it takes the permission event.publish"})))
+	h := New(testOptions(fixedAnswerService(events.Answer{Status: events.StatusError, Code: events.CodeDenied, Reason: "the permission event.publish is required"})))
 	wantProblem(t, doRequest(t, h, "t-user", "POST /v1/events", oneEvent), 403, "denied")
 }
 
@@ -71,23 +71,23 @@ func TestPublishEvent_RejectsInvalidEvents(t *testing.T) {
 		status  int
 		says    string
 	}{
-		"nothing":                     {"", nil, 400, "CloudEvent"},
-		"not JSON":                    {"hello", nil, 400, "CloudEvent"},
-		"JSON, no event":              {`{"commit":"abc"}`, nil, 400, "specversion"},
-		"no id":                       {`{"specversion":"1.0","source":"s","type":"t"}`, nil, 400, `"id"`},
-		"another version":             {strings.Replace(oneEvent, "1.0", "0.3", 1), nil, 400, "0.3"},
-		"too large":                   {big, nil, 413, "262144"},
-		"too large once structured":   {strings.Repeat("\x01", events.MaxEventSize), []string{"Content-Type", "application/octet-stream", "Ce-Specversion", "1.0", "Ce-Id", "1", "Ce-Source", "ci.example.com", "Ce-Type", "t"}, 413, "structured JSON"},
-		"a batch that is no array":    {oneEvent, batch, 400, "array"},
-		"a batch with one bad event":  {"[" + oneEvent + `,{"specversion":"1.0"}]`, batch, 400, "event 1 of the batch is invalid, so nothing was stored"},
-		"a batch of null":             {"[null]", batch, 400, "event 0"},
-		"a batch with a large event":  {"[" + big + "]", batch, 400, "262144"},
-		"a batch of too many":         {"[" + strings.Repeat("{},", maxBatchEvents) + "{}]", batch, 413, "501"},
-		"a batch that is too large":   {"[" + strings.Repeat(" ", maxBatchBytes) + "]", batch, 413, "1048576"},
-		"a source of somebody else":   {strings.Replace(oneEvent, "ci.example.com", "cd.example.com", 1), nil, 403, "cd.example.com"},
-		"a source that begins alike":  {strings.Replace(oneEvent, "ci.example.com/", "ci.example.community/", 1), nil, 403, "community"},
-		"a content type that is none": {oneEvent, []string{"Content-Type", "application/"}, 400, "Content-Type"},
-		"an event in XML":             {"<event/>", []string{"Content-Type", "application/cloudevents+xml"}, 415, "application/cloudevents+json"},
+		"nothing":                    {"", nil, 400, "CloudEvent"},
+		"not JSON":                   {"hello", nil, 400, "CloudEvent"},
+		"JSON, no event":             {`{"commit":"abc"}`, nil, 400, "specversion"},
+		"no id":                      {`{"specversion":"1.0","source":"s","type":"t"}`, nil, 400, `"id"`},
+		"another version":            {strings.Replace(oneEvent, "1.0", "0.3", 1), nil, 400, "0.3"},
+		"too large":                  {big, nil, 413, "262144"},
+		"too large once structured":  {strings.Repeat("\x01", events.MaxEventSize), []string{"Content-Type", "application/octet-stream", "Ce-Specversion", "1.0", "Ce-Id", "1", "Ce-Source", "ci.example.com", "Ce-Type", "t"}, 413, "structured JSON"},
+		"batch is not an array":      {oneEvent, batch, 400, "array"},
+		"a batch with one bad event": {"[" + oneEvent + `,{"specversion":"1.0"}]`, batch, 400, "event 1 of the batch is invalid, so nothing was stored"},
+		"a batch of null":            {"[null]", batch, 400, "event 0"},
+		"a batch with a large event": {"[" + big + "]", batch, 400, "262144"},
+		"a batch of too many":        {"[" + strings.Repeat("{},", maxBatchEvents) + "{}]", batch, 413, "501"},
+		"a batch that is too large":  {"[" + strings.Repeat(" ", maxBatchBytes) + "]", batch, 413, "1048576"},
+		"a source of somebody else":  {strings.Replace(oneEvent, "ci.example.com", "cd.example.com", 1), nil, 403, "cd.example.com"},
+		"a source that begins alike": {strings.Replace(oneEvent, "ci.example.com/", "ci.example.community/", 1), nil, 403, "community"},
+		"invalid content type":       {oneEvent, []string{"Content-Type", "application/"}, 400, "Content-Type"},
+		"an event in XML":            {"<event/>", []string{"Content-Type", "application/cloudevents+xml"}, 415, "application/cloudevents+json"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &fakeService{}
@@ -144,9 +144,9 @@ func (c codedError) Code() string  { return c.code }
 
 func TestPublishEvent_ReportsIngestError(t *testing.T) {
 	for code, status := range map[string]int{events.CodeFull: 507, events.CodeInvalid: 422} {
-		f := &fakeService{ingestErr: func(int) error { return codedError{code, "the store takes no more"} }}
+		f := &fakeService{ingestErr: func(int) error { return codedError{code, "the store is full"} }}
 		w := doRequest(t, New(testOptions(f)), "t-publisher", "POST /v1/events", oneEvent, "Content-Type", events.ContentType)
-		if p := wantProblem(t, w, status, code); p.Detail != "the store takes no more" {
+		if p := wantProblem(t, w, status, code); p.Detail != "the store is full" {
 			t.Errorf("%+v", p)
 		}
 		if code == events.CodeFull && w.Header().Get("Retry-After") == "" {

@@ -140,8 +140,10 @@ var auditActionText = map[string]string{
 
 func describeAuditAction(e events.AuditEntry) string {
 	switch {
-	case e.Kind == "epoch" || e.Kind == "loss":
+	case e.Kind == "epoch":
 		return "resumed a partition after data loss"
+	case e.Kind == "loss":
+		return "detected data loss"
 	case e.Code == events.CodeDenied:
 		return "was denied " + e.Verb
 	case e.Status != events.StatusApplied && e.Status != events.StatusAlready:

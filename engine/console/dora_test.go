@@ -16,7 +16,7 @@ func TestDORAMetrics_FormattedAndChartedByWeek(t *testing.T) {
 		Time: []events.TimeSpent{{Workflow: "release", State: "ask", People: events.Span{Of: 9, Median: 300}, Tasks: events.Span{Of: 9, Median: 100}}}}
 	h := newTestConsole(fakeService{events.VerbMeasures: func(body []byte) any { captureRequest(&q)(body); return m }})
 	w := httpGet(h, "marta's", "/measures?weeks=4&service=shop")
-	assertPageShows(t, w, "service shop", `aria-current="true">4 weeks`, "2.0", `height="60.0"`, "2026-W50: 20", `height="12.0"`, ">2h<", "12", "3 of 24", "not enough data", "release ask: 5m, waiting for approval", "shop")
+	assertPageShows(t, w, "service shop", `aria-current="true">4 weeks`, "2.0", `height="60.0"`, "2026-W50: 20", `height="12.0"`, ">2h <", "12", "3 of 24", "not enough data", "release ask: 5m, waiting for approval", "shop")
 	if q.Service != "shop" || q.By != "week" || q.From.IsZero() {
 		t.Errorf("asked for %+v", q)
 	}

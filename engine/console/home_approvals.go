@@ -35,22 +35,13 @@ func (v *userRequest) loadPendingApprovals(runs []events.RunView, envs []events.
 	all := make([]*pendingApproval, len(runs))
 	var wg sync.WaitGroup
 	for i, r := range runs {
-		all[i] = &pendingApproval{RunView: r, Need: describeNeed(r), Unusual: true}
+		all[i] = &pendingApproval{RunView: r, Need: render.Sentence(statusReason(r)), Unusual: true}
 		if i < maxDetailedApprovals {
 			wg.Go(func() { v.loadApprovalDetails(all[i], envs) })
 		}
 	}
 	wg.Wait()
 	return all
-}
-
-// describeNeed returns the headline of the approval that a run is waiting for. It
-// omits the warnings, which are listed as facts.
-func describeNeed(r events.RunView) string {
-	if !slices.ContainsFunc(r.Seats, func(s events.SeatView) bool { return s.Taken < s.Count }) {
-		return render.Sentence(statusReason(r))
-	}
-	return render.Sentence(render.Wait(&events.WaitReason{What: events.WaitApproval, Seats: r.Seats, Environments: r.SeatsFor}, serverClock())[0])
 }
 
 // loadApprovalDetails fills in the approval, decisions and facts of a. It leaves a
@@ -70,7 +61,7 @@ func (v *userRequest) loadApprovalDetails(a *pendingApproval, envs []events.Envi
 		return
 	}
 	w := a.Approval.WaitReason
-	a.Need = render.Sentence(render.Wait(&w, serverClock())[0])
+	a.Need = render.Sentence(render.Wait(&w, serverClock())[0]) // the warnings are listed as facts
 	a.Unusual = len(b.Run.Glass) > 0 || w.Content == ""
 	a.Said = "No decisions yet."
 	var approved []string

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // fakeWithPendingApproval returns a service with one run that is waiting for marta.
@@ -22,8 +23,8 @@ func fakeWithPendingApproval(outputs map[string]any, decided bool, submitted *ev
 	} else {
 		r.Actions = []string{events.ActionApprove}
 	}
-	waits := events.WaitReason{What: "approval", State: "approve", Content: "sha256:1", Environments: []string{"production"}, Can: []string{"marta"}, Seats: r.Seats,
-		Rules: []events.RuleReason{{Name: "quorum", Missing: "1 more release-manager"}}}
+	waits := events.WaitReason{What: "approval", State: "approve", Content: "sha256:1", Environments: []string{"production"}, Can: []string{"marta"}, Seats: r.Seats, Missing: []string{render.MissingApprovals(r.Seats[0])},
+		Rules: []events.RuleReason{{Name: "quorum", Missing: "needs 1 more approval from release-manager"}}}
 	return fakeService{
 		events.VerbList: listRunsByStatus(map[string][]events.RunView{"waiting": {r}}),
 		events.VerbGet: func(body []byte) any {

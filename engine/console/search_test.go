@@ -18,7 +18,7 @@ var searchFixture = fakeService{
 		if json.Unmarshal(body, &req) == nil && strings.HasPrefix("old71234", req.Run) {
 			return events.RunView{ID: "old71234", Title: "one of last year"}
 		}
-		return events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "there is no run " + req.Run}
+		return events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "run " + req.Run + " not found"}
 	},
 }
 

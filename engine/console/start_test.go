@@ -104,6 +104,6 @@ func TestStartForm_ExplainsDeniedAccess(t *testing.T) {
 	}
 	body = httpGet(newTestConsole(fakeService{events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{barred, {Name: "mail", Start: true}}}}), "marta's", "/runs/new").Body.String()
 	if assertContainsAll(t, body, "/runs/new?workflow=mail"); strings.Contains(body, "workflow=release") {
-		t.Error("one may choose what one may not start")
+		t.Error("one may choose what one is not allowed to start")
 	}
 }

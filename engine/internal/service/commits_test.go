@@ -35,7 +35,7 @@ func TestCommitsSince(t *testing.T) {
 		"it is not known":              {mergeHistory(), "y", answer{}},
 		"there are more behind":        {cut, "o", answer{[]int{0, 1, 2}, 3, true, true}},
 		"it ran":                       {ran, "o", answer{[]int{0, 1, 2}, 3, true, true}},
-		"it ran on a branch":           {ran, "x", answer{[]int{0, 2}, 2, true, true}},
+		"deployed from a branch":       {ran, "x", answer{[]int{0, 2}, 2, true, true}},
 		"it ran, longer ago than said": {ran, "old", answer{[]int{0, 1, 2, 3}, 9, false, true}},
 	} {
 		var got answer

@@ -275,7 +275,7 @@ func TestWhy_ShowsTaskProgress(t *testing.T) {
 	tells(events.VerbAttemptHeartbeat, events.HeartbeatRequest{Task: task, Run: r.ID, Worker: "w", Progress: "the image cannot be pulled"})
 	var why events.WhyView
 	s.asAdmin(events.VerbWhy, events.GetRun{Run: r.ID}, &why)
-	if len(why.Waiting) != 1 || !strings.HasSuffix(why.Waiting[0].Summary, "(attempt 1): the image cannot be pulled") {
+	if len(why.Waiting) != 1 || why.Waiting[0].Attempt != 1 || !strings.HasSuffix(why.Waiting[0].Summary, ": the image cannot be pulled") {
 		t.Errorf("%+v", why.Waiting)
 	}
 }

@@ -23,7 +23,7 @@ func TestRenameEnvironment_RunContinues(t *testing.T) {
 	renamed := strings.Replace(environment, "{name: place}", "{name: shop, formerly: [place]}", 1)
 	var applied events.Applied
 	s.asAdmin(events.VerbApply, events.Apply{ID: "renamed", Files: []events.SourceFile{{Name: "shop.yaml", Content: renamed}}}, &applied)
-	if applied.Text != "" || len(applied.Meaning) != 1 || applied.Meaning[0].Text != "Environment shop: was called place" {
+	if applied.Text != "" || len(applied.Meaning) != 1 || applied.Meaning[0].Text != "Environment shop: renamed from place" {
 		t.Errorf("the change is %+v", applied)
 	}
 	d.completeDeploy(first, "v1")

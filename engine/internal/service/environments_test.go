@@ -1,6 +1,7 @@
 package service_test
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -79,7 +80,7 @@ func TestHold_BlocksRunUntilExpiry(t *testing.T) {
 	s := newTestEngine(t)
 	run, ask := s.startShopRun()
 	hold := events.HoldEnvironment{ID: "h1", Environment: "shop", Reason: "an incident", Until: time.Now().Add(time.Hour)}
-	if a := ask(events.VerbEnvHold, hold); a.Code != events.CodeDenied || !strings.Contains(a.Reason, "may not hold the environment shop") {
+	if a := ask(events.VerbEnvHold, hold); a.Code != events.CodeDenied || !strings.Contains(a.Reason, "is not allowed to hold environment shop") {
 		t.Errorf("marta: %+v", a)
 	}
 	s.asAdmin(events.VerbEnvHold, hold, nil)
@@ -89,7 +90,7 @@ func TestHold_BlocksRunUntilExpiry(t *testing.T) {
 		t.Errorf("the environments are %+v", e)
 	}
 	s.approve(run, ask)
-	if r := s.awaitWaitReason(run, "window"); !strings.Contains(r.Summary, "held by admin: an incident") || r.Place != 1 || r.Until == nil {
+	if r := s.awaitWaitReason(run, "window"); !reflect.DeepEqual(r.Closure, &events.Closure{Kind: events.ClosedByHold, By: "admin", Reason: "an incident"}) || r.Place != 1 || r.Until == nil {
 		t.Errorf("why says %+v", r)
 	}
 	s.asAdmin(events.VerbEnvHold, events.HoldEnvironment{ID: "h2", Environment: "shop", Until: time.Now().Add(2 * time.Second)}, nil)
@@ -123,10 +124,10 @@ func TestApply_RemovingFreezeUnblocksRun(t *testing.T) {
 	t.Parallel()
 	s := newTestEngine(t)
 	run, ask := s.startShopRun()
-	frozen := strings.Replace(shopYAML, "  target: {local: {}}\n", "  target: {local: {}}\n  windows: {freeze: [{from: '2020-01-01', to: '2100-01-01', reason: for ever}]}\n", 1)
+	frozen := strings.Replace(shopYAML, "  target: {local: {}}\n", "  target: {local: {}}\n  windows: {freeze: [{from: '2020-01-01', to: '2100-01-01', reason: indefinitely}]}\n", 1)
 	s.asAdmin(events.VerbApply, events.Apply{ID: "frozen", Files: []events.SourceFile{{Name: "shop.yaml", Content: frozen}}}, nil)
 	s.approve(run, ask)
-	if r := s.awaitWaitReason(run, "window"); !strings.Contains(r.Summary, "frozen: for ever") {
+	if r := s.awaitWaitReason(run, "window"); !reflect.DeepEqual(r.Closure, &events.Closure{Kind: events.ClosedByFreeze, Reason: "indefinitely"}) {
 		t.Errorf("why says %+v", r)
 	}
 	s.asAdmin(events.VerbApply, events.Apply{ID: "open", Files: []events.SourceFile{{Name: "shop.yaml", Content: shopYAML}}}, nil)
@@ -199,7 +200,7 @@ func TestFreeEnvironment_UnlocksAfterInconclusiveRun(t *testing.T) {
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "s2", Workflow: "ship"}, &second)
 	s.approve(second.ID, ask)
 	why := s.awaitWaitReason(second.ID, "lock")
-	if why.Holder != first || !strings.Contains(why.Summary, "that run has ended and keeps it, because ship ended inconclusive") ||
+	if why.Holder != first || !strings.Contains(why.Summary, "has ended but still holds the lock because ship was inconclusive") ||
 		!strings.Contains(strings.Join(why.Next, "\n"), "penstock environments free shop") {
 		t.Errorf("why says %+v", why)
 	}

@@ -24,13 +24,13 @@ func TestUniformVariant(t *testing.T) {
 		want   string
 		since  time.Time
 	}{
-		"on everywhere":                   {[]events.FlagPlaceView{place("staging", 100, nil), place("production", 100, &late)}, "on", late},
-		"another service does not count":  {[]events.FlagPlaceView{place("staging", 100, nil), place("production", 100, &early), place("payroll", 0, nil)}, "on", early},
-		"not in production yet":           {[]events.FlagPlaceView{place("staging", 100, nil), place("production", 0, nil)}, "", time.Time{}},
-		"for some":                        {[]events.FlagPlaceView{place("staging", 100, nil), place("production", 99, &early)}, "", time.Time{}},
-		"never given to anybody":          {[]events.FlagPlaceView{place("staging", 0, nil), place("production", 0, nil), place("payroll", 0, nil)}, "off", time.Time{}},
-		"switched off and never on again": {[]events.FlagPlaceView{place("staging", 0, nil), off}, "off", late},
-		"a run changes it":                {[]events.FlagPlaceView{place("staging", 100, nil), busy}, "", time.Time{}},
+		"on everywhere":                  {[]events.FlagPlaceView{place("staging", 100, nil), place("production", 100, &late)}, "on", late},
+		"another service does not count": {[]events.FlagPlaceView{place("staging", 100, nil), place("production", 100, &early), place("payroll", 0, nil)}, "on", early},
+		"not in production yet":          {[]events.FlagPlaceView{place("staging", 100, nil), place("production", 0, nil)}, "", time.Time{}},
+		"for some":                       {[]events.FlagPlaceView{place("staging", 100, nil), place("production", 99, &early)}, "", time.Time{}},
+		"never given to anybody":         {[]events.FlagPlaceView{place("staging", 0, nil), place("production", 0, nil), place("payroll", 0, nil)}, "off", time.Time{}},
+		"turned off permanently":         {[]events.FlagPlaceView{place("staging", 0, nil), off}, "off", late},
+		"a run changes it":               {[]events.FlagPlaceView{place("staging", 100, nil), busy}, "", time.Time{}},
 	} {
 		if got, since := uniformVariant(cat, &workflows.Flag{}, c.places); got != c.want || c.want != "" && !since.Equal(c.since) {
 			t.Errorf("%s: %q since %v, want %q since %v", name, got, since, c.want, c.since)

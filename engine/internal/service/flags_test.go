@@ -51,7 +51,7 @@ func TestFlagOff_IsImmediateAndAudited(t *testing.T) {
 	}
 	gets("on", "the flag is released to all users")
 	off := events.SwitchFlag{ID: "1", Flag: "banner", Environment: "shop", Reason: "it hides the menu"}
-	if a := ask("ben", events.VerbFlagOff, off); a.Code != events.CodeDenied || !strings.HasPrefix(a.Reason, "ben may not switch the flag banner@shop: ") {
+	if a := ask("ben", events.VerbFlagOff, off); a.Code != events.CodeDenied || !strings.HasPrefix(a.Reason, "ben is not allowed to turn off flag banner@shop: ") {
 		t.Errorf("ben: %+v", a)
 	}
 	if a := ask("ana", events.VerbFlagOff, off); a.Status != events.StatusApplied {

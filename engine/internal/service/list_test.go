@@ -105,21 +105,21 @@ func TestListRuns_SummarizesStatus(t *testing.T) {
 	ended := start("asks")
 	s.asAdmin(events.VerbCancel, events.CancelRun{ID: "c", Run: ended, Reason: "too late"}, nil)
 	for _, c := range []struct{ run, doing, status, short string }{
-		{first, events.DoingWaits, "running", "go waits for a worker of kind migrate in pool default"},
-		{start("into-busy"), events.DoingQueued, "running", "go waits for the lock of environment busy, which run " + first},
-		{start("into-frozen"), events.DoingFrozen, "running", "go environment frozen is closed: frozen: year end"},
-		{start("into-held"), events.DoingHeld, "running", "go environment held is closed: held by admin: database upgrade"},
-		{start("asks"), events.DoingPeople, "waiting", "ask waits for approval: 1 more managers"},
-		{start("unclear"), events.DoingStuck, "waiting", "ask waits for approval of wrong: 1 more managers and the rule four eyes of wrong cannot be evaluated"},
-		{paused, events.DoingPaused, "waiting", "ask was paused by admin"},
-		{ended, "", "done", "cancelled in state ask: cancelled by admin: too late"},
+		{first, events.DoingWaits, "running", "Waiting for a worker in pool default to run the migrate task"},
+		{start("into-busy"), events.DoingQueued, "running", "Waiting for the lock on busy. Run " + first},
+		{start("into-frozen"), events.DoingFrozen, "running", "Waiting for frozen to open: deployments are frozen (year end)"},
+		{start("into-held"), events.DoingHeld, "running", "Waiting for held to open: admin put it on hold (database upgrade)"},
+		{start("asks"), events.DoingPeople, "waiting", "Waiting for managers to approve"},
+		{start("unclear"), events.DoingStuck, "waiting", "Waiting for approval of wrong: needs 1 approval from managers; cannot evaluate rule \"four eyes\" of wrong"},
+		{paused, events.DoingPaused, "waiting", "[ask] Paused by admin"},
+		{ended, "", "done", "Canceled by admin: too late"},
 	} {
 		if c.doing == events.DoingQueued {
 			s.awaitWaitReason(c.run, "lock") // its place in the queue is part of the text
 		}
 		v := s.awaitActivity(c.run, c.doing)
 		if v.Status != c.status || !strings.HasPrefix(v.Short, c.short) || c.doing != "" && v.Since == nil || v.Steps == 0 || (v.Seats != nil) != (c.doing == events.DoingPeople) {
-			t.Errorf("%+v, want %+v", v, c)
+			t.Errorf("got %q in %+v, want %+v", v.Short, v, c)
 		}
 		var why events.WhyView
 		if s.asAdmin(events.VerbWhy, events.GetRun{Run: c.run}, &why); why.Short != v.Short || why.Run.Doing != v.Doing || strings.Contains(v.Short, ".yaml:") {
@@ -129,7 +129,7 @@ func TestListRuns_SummarizesStatus(t *testing.T) {
 	var why events.WhyView
 	s.asAdmin(events.VerbWhy, events.GetRun{Run: start("asks")}, &why)
 	people := []events.PersonView{
-		{User: "ana", Roles: []string{"developers"}, Code: events.CannotPermission, Reason: "ana may not approve runs of asks: no permission for developers"},
+		{User: "ana", Roles: []string{"developers"}, Code: events.CannotPermission, Reason: "ana is not allowed to approve runs of asks: no permission grants it to the role developers"},
 		{User: "jonas", Roles: []string{"managers"}, Code: events.CannotCredential, Reason: "jonas has no credential"},
 		{User: "marta", Roles: []string{"managers"}, Can: true},
 	}

@@ -19,7 +19,7 @@ func TestPool_GetsTaskOncePermitted(t *testing.T) {
 	var run events.RunView
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "s1", Workflow: "pooled"}, &run) // the workflow that was already applied stays active
 	why := "pool trusted takes tasks of release (pools.yaml:6), and this one is of pooled"
-	if r := s.awaitWaitReason(run.ID, "pool"); r.Summary != "waits: "+why {
+	if r := s.awaitWaitReason(run.ID, "pool"); r.Reason != why {
 		t.Errorf("it waits for %+v", r)
 	}
 	another := strings.Replace(baseDefinitionsYAML[strings.Index(baseDefinitionsYAML, "---\n")+4:strings.Index(baseDefinitionsYAML, "---\napiVersion: penstock/v1\nkind: Workflow\nmetadata: {name: triggered}")], "pooled", "another", 1)

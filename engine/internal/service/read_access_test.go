@@ -124,7 +124,7 @@ func TestEnvironmentConfig_RequiresRunAccess(t *testing.T) {
 		}
 	}
 	eval := events.EvalRun{Run: s.shop.ID, Expression: "env.config", Environment: "vault"}
-	if a := s.asUser["ana"](events.VerbEval, eval); a.Code != events.CodeDenied || !strings.Contains(a.Reason, "may not read the configuration of vault") {
+	if a := s.asUser["ana"](events.VerbEval, eval); a.Code != events.CodeDenied || !strings.Contains(a.Reason, "is not allowed to read the configuration of vault") {
 		t.Errorf("ana: %+v", a)
 	}
 	if a := s.asUser["aino"](events.VerbEval, eval); !strings.Contains(string(a.Result), "numbered") {

@@ -73,7 +73,7 @@ spec:
 		t.Errorf("before all workers could say hello: %s", got)
 	}
 	s.workers.startedAt = s.workers.startedAt.Add(-workerTimeout)
-	if got := said(); !strings.Contains(got, "no live worker deploys to a target kubernetes") {
+	if got := said(); !strings.Contains(got, "no live worker deploys to targets of kind kubernetes") {
 		t.Errorf("with a worker of another target: %q", got)
 	}
 	hello("kubernetes")
