@@ -351,7 +351,7 @@ func TestInvalidEvents_AreRejectedWithReason(t *testing.T) {
 		}
 	}
 	b.assertRejected(t, b.marta, events.VerbPublish, json.RawMessage(`{"hello": "world"}`), events.CodeInvalid, "not a CloudEvent")
-	b.assertRejected(t, b.marta, events.VerbPublish, json.RawMessage(big[:len(big)-3]+strings.Repeat("x", 1000)+`"}}`), events.CodeInvalid, "the limit is 262144")
+	b.assertRejected(t, b.marta, events.VerbPublish, json.RawMessage(big[:len(big)-3]+strings.Repeat("x", 1000)+`"}}`), events.CodeInvalid, "the maximum is 262144")
 	b.assertRejected(t, b.login(bus.KindUser, "zoe"), events.VerbPublish, json.RawMessage(`{"specversion":"1.0","id":"1","source":"zoe","type":"t"}`), events.CodeDenied, "event.publish")
 	b.assertStillWorks(t)
 }

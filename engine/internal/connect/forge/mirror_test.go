@@ -103,47 +103,47 @@ func (l *mirroredRun) finish(outcome, short string, news ...events.Event) {
 func (l *mirroredRun) requestApproval() {
 	l.run.Ahead = []events.StateAhead{{State: "production", Kind: "deploy"}, {State: "done", Kind: "final"}}
 	l.run.Waiting = []events.WaitReason{{What: "approval", Can: []string{"marta", "li"}}}
-	l.mustUpdate("waiting", "approve waits for approval of production: 1 of release-manager", newEvent(events.ApprovalRequested, events.Happening{State: "approve", Environments: []string{"production"}}))
+	l.mustUpdate("waiting", "Waiting for release-manager to approve production", newEvent(events.ApprovalRequested, events.Happening{State: "approve", Environments: []string{"production"}}))
 }
 
 // startDeployment makes the run start deploying to production.
 func (l *mirroredRun) startDeployment() {
 	l.run.Ahead, l.run.Waiting, l.run.Path = nil, nil, []events.Step{{State: "production", Kind: "deploy"}}
-	l.mustUpdate("running", "production the deploy task runs on w1", newEvent(events.EnvironmentQueued, events.Happening{State: "production", Environment: "production"}),
+	l.mustUpdate("running", "Running the deploy task on w1", newEvent(events.EnvironmentQueued, events.Happening{State: "production", Environment: "production"}),
 		newEvent(events.EnvironmentGranted, events.Happening{State: "production", Environment: "production"}))
 }
 
 var deployedEvent = newEvent(events.EnvironmentDeployed, events.Happening{State: "production", Environment: "production", URL: "https://shop.example"})
 
 func TestMirror_PublishesRunLifecycle(t *testing.T) {
-	const asked = "says [**release 1f2e**](https://penstock.example/runs/r1): approve waits for approval of production: 1 of release-manager. Approvers: marta, li"
-	const going = "changes [**release 1f2e**](https://penstock.example/runs/r1): in progress / - Deploying to **production**"
-	const there = "changes [**release 1f2e**](https://penstock.example/runs/r1): succeeded in state done / - Live in [**production**](https://shop.example) since 2026-12-24 10:04 UTC"
+	const asked = "says [**release 1f2e**](https://penstock.example/runs/r1): Waiting for release-manager to approve production. Approvers: marta and li"
+	const going = "changes [**release 1f2e**](https://penstock.example/runs/r1): In progress / - Deploying to **production**"
+	const there = "changes [**release 1f2e**](https://penstock.example/runs/r1): Succeeded / - Live in [**production**](https://shop.example) since Dec 24, 2026 10:04 UTC"
 	want := map[string][]string{
 		"GitHub": {
-			"penstock/release pending: build the build task runs on w1",
-			"penstock/release pending: approve waits for approval of production: 1 of release-manager", "deployment 10 to production queued", asked,
-			"penstock/release pending: production the deploy task runs on w1", "deployment 10 to production in_progress", going,
-			"penstock/release success: succeeded in state done", "deployment 10 to production success https://shop.example", there},
+			"penstock/release pending: Running the build task on w1",
+			"penstock/release pending: Waiting for release-manager to approve production", "deployment 10 to production queued", asked,
+			"penstock/release pending: Running the deploy task on w1", "deployment 10 to production in_progress", going,
+			"penstock/release success: Succeeded", "deployment 10 to production success https://shop.example", there},
 		"Gitea": {
-			"penstock/release pending: build the build task runs on w1",
-			"penstock/release pending: approve waits for approval of production: 1 of release-manager", asked,
-			"penstock/release pending: production the deploy task runs on w1", going,
-			"penstock/release success: succeeded in state done", there},
+			"penstock/release pending: Running the build task on w1",
+			"penstock/release pending: Waiting for release-manager to approve production", asked,
+			"penstock/release pending: Running the deploy task on w1", going,
+			"penstock/release success: Succeeded", there},
 		"GitLab": { // a running status cannot return to pending or change its description
 			"penstock/release running: release 1f2e", asked,
 			"deployment 10 of main to production running", going,
-			"penstock/release success: succeeded in state done", "deployment 10 to production success", "environment https://shop.example", there},
+			"penstock/release success: Succeeded", "deployment 10 to production success", "environment https://shop.example", there},
 		"Bitbucket Cloud": {
-			"penstock/release INPROGRESS: build the build task runs on w1",
-			"penstock/release INPROGRESS: approve waits for approval of production: 1 of release-manager", asked,
-			"penstock/release INPROGRESS: production the deploy task runs on w1", going,
-			"penstock/release SUCCESSFUL: succeeded in state done", there},
+			"penstock/release INPROGRESS: Running the build task on w1",
+			"penstock/release INPROGRESS: Waiting for release-manager to approve production", asked,
+			"penstock/release INPROGRESS: Running the deploy task on w1", going,
+			"penstock/release SUCCESSFUL: Succeeded", there},
 		"Bitbucket Data Center": {
-			"penstock/release INPROGRESS: build the build task runs on w1",
-			"penstock/release INPROGRESS: approve waits for approval of production: 1 of release-manager", "deployment to production PENDING", asked,
-			"penstock/release INPROGRESS: production the deploy task runs on w1", "deployment to production IN_PROGRESS", going,
-			"penstock/release SUCCESSFUL: succeeded in state done", "deployment to production SUCCESSFUL https://shop.example", there},
+			"penstock/release INPROGRESS: Running the build task on w1",
+			"penstock/release INPROGRESS: Waiting for release-manager to approve production", "deployment to production PENDING", asked,
+			"penstock/release INPROGRESS: Running the deploy task on w1", "deployment to production IN_PROGRESS", going,
+			"penstock/release SUCCESSFUL: Succeeded", "deployment to production SUCCESSFUL https://shop.example", there},
 	}
 	for _, k := range providerCases {
 		t.Run(k.name, func(t *testing.T) {
@@ -153,20 +153,20 @@ func TestMirror_PublishesRunLifecycle(t *testing.T) {
 					c.URL = ""
 				}
 			})
-			l.mustUpdate("running", "build the build task runs on w1", newEvent(events.RunStarted, events.Happening{}))
+			l.mustUpdate("running", "Running the build task on w1", newEvent(events.RunStarted, events.Happening{}))
 			l.requestApproval()
 			l.startDeployment()
-			l.finish(events.Succeeded, "succeeded in state done", deployedEvent)
+			l.finish(events.Succeeded, "Succeeded", deployedEvent)
 			if got := f.takePublished(); !slices.Equal(got, want[k.name]) {
 				t.Errorf("it has shown\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want[k.name], "\n"))
 			}
 			asked := f.requestCount
-			l.finish(events.Succeeded, "succeeded in state done", deployedEvent)
+			l.finish(events.Succeeded, "Succeeded", deployedEvent)
 			if f.requestCount != asked {
 				t.Errorf("a state that is shown has cost %d requests", f.requestCount-asked)
 			}
 			l.memory = nil // simulates a crash before the state was stored
-			l.finish(events.Succeeded, "succeeded in state done", deployedEvent)
+			l.finish(events.Succeeded, "Succeeded", deployedEvent)
 			if body := f.onlyCommentBody(t); strings.Count(body, "release 1f2e") != 1 || len(f.deployments) > 1 {
 				t.Errorf("a repetition has made %d deployments and the comment %s", len(f.deployments), body)
 			}
@@ -210,7 +210,7 @@ func TestMirror_RollbackDeactivatesDeployment(t *testing.T) {
 		t.Errorf("while the environment asks for people, it has shown %q", got)
 	}
 	l.startDeployment()
-	l.mustUpdate("running", "verify the test task runs on w1", deployedEvent)
+	l.mustUpdate("running", "Running the test task on w1", deployedEvent)
 	l.finish(events.Failed, "failed in state stopped: gate: 2 tests failed", newEvent(events.EffectUndone, events.Happening{State: "production", Environment: "production"}))
 	got := f.takePublished()
 	if want := "deployment 10 to production inactive"; !slices.Contains(got, want) || !strings.Contains(got[len(got)-1], "failed in state stopped: gate: 2 tests failed / - Rolled back in **production**") {
@@ -238,7 +238,7 @@ func TestMirror_RetriesOutageWithoutDuplicates(t *testing.T) {
 	l.run.Path = []events.Step{{State: "production", Kind: "deploy"}}
 	news := []events.Event{newEvent(events.EnvironmentGranted, events.Happening{State: "production", Environment: "production"}), deployedEvent}
 	for range 40 {
-		err := l.update("running", "verify the test task runs on w1", news...)
+		err := l.update("running", "Running the test task on w1", news...)
 		if err == nil {
 			break
 		}
@@ -255,7 +255,7 @@ func TestMirror_FollowsRenamedRepository(t *testing.T) {
 	f := newFakeGitHub(t)
 	l := newMirroredRun(t, connect.GitHub, f)
 	l.run.Source.Repository = strings.Replace(f.URL, "http://", "ssh://git@", 1) + "/acme/old.git"
-	l.finish(events.Succeeded, "succeeded in state done", deployedEvent)
+	l.finish(events.Succeeded, "Succeeded", deployedEvent)
 	if got := f.takePublished(); len(got) != 3 {
 		t.Errorf("it has shown %q", got)
 	}
@@ -277,7 +277,7 @@ func TestMirror_MissingPermissionDisablesOneFeature(t *testing.T) {
 		t.Errorf("it says %v", err)
 	}
 	asked := f.requestCount
-	l.finish(events.Succeeded, "succeeded in state done") // deployments are now skipped, without an error
+	l.finish(events.Succeeded, "Succeeded") // deployments are now skipped, without an error
 	if got := f.takePublished(); len(got) != 4 || f.requestCount-asked != 3 {
 		t.Errorf("with %d requests it has shown %q", f.requestCount-asked, got)
 	}
@@ -305,7 +305,7 @@ func TestMirror_RunsOfOneCommitShareComment(t *testing.T) {
 		t.Errorf("the comment is %s", body)
 	}
 	f.deleteComments()
-	second.finish(events.Succeeded, "succeeded in state done")
+	second.finish(events.Succeeded, "Succeeded")
 	if len(f.comments) != 0 {
 		t.Error("a comment that somebody has deleted was made again")
 	}
@@ -319,13 +319,13 @@ func TestMirror_ChildRunPublishesDeploymentButNoStatus(t *testing.T) {
 		return l
 	}
 	child("c1", "eu").finish(events.Failed, "failed in state stopped")
-	child("c2", "us").finish(events.Succeeded, "succeeded in state done", deployedEvent)
+	child("c2", "us").finish(events.Succeeded, "Succeeded", deployedEvent)
 	if got := f.takePublished(); strings.Contains(strings.Join(got, ""), "penstock/region") || len(f.deployments) != 1 || !strings.Contains(f.onlyCommentBody(t), "**eu**") || !strings.Contains(f.onlyCommentBody(t), "**us**") {
 		t.Errorf("it has shown %q", got)
 	}
 	alone := child("c3", "other")
 	alone.run.Parent = "of another commit"
-	alone.finish(events.Succeeded, "succeeded in state done")
+	alone.finish(events.Succeeded, "Succeeded")
 	if got := f.takePublished(); len(got) != 1 || !strings.HasPrefix(got[0], "penstock/region success") {
 		t.Errorf("it has shown %q", got)
 	}
@@ -335,14 +335,14 @@ func TestMirror_SkipsUnneededComments(t *testing.T) {
 	f := newFakeGitHub(t)
 	l := newMirroredRun(t, connect.GitHub, f)
 	l.mustUpdate("running", "build")
-	l.finish(events.Succeeded, "succeeded in state done")
+	l.finish(events.Succeeded, "Succeeded")
 	quiet := newMirroredRun(t, connect.GitHub, f, func(c *connect.Connection) { c.NoComments = true })
 	quiet.requestApproval()
 	f.merged = false
 	pushed := newMirroredRun(t, connect.GitHub, f)
 	pushed.requestApproval()
 	pushed.startDeployment()
-	pushed.finish(events.Succeeded, "succeeded in state done", deployedEvent)
+	pushed.finish(events.Succeeded, "Succeeded", deployedEvent)
 	if len(f.comments) != 0 {
 		t.Errorf("there is the comment %s", f.comments[0].Body)
 	}
@@ -361,7 +361,7 @@ func TestMirror_StaysBelowStatusLimit(t *testing.T) {
 		}
 		l.mustUpdate("waiting", "for people")
 	}
-	l.finish(events.Succeeded, "succeeded in state done")
+	l.finish(events.Succeeded, "Succeeded")
 	if f.statusCount > 500 || f.lastStatusState != "success" {
 		t.Errorf("after %d statuses the run is shown as %s", f.statusCount, f.lastStatusState)
 	}
