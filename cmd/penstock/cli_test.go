@@ -16,6 +16,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 const (
@@ -40,15 +41,25 @@ func waitingRun() events.RunView {
 					"scan": map[string]any{"findings": []any{map[string]any{"rule": "CVE-2026-1", "title": "a long story"}}}}},
 			{State: "approve", Visit: 1, EnteredAt: ago(10 * time.Minute)},
 		},
-		Waiting: []events.WaitReason{approvalWaitReason("1 release-manager")}, Doing: events.DoingPeople, You: true,
+		Waiting: []events.WaitReason{approvalWaitReason()}, Doing: events.DoingPeople, You: true,
 	}
 }
 
-func approvalWaitReason(missing ...string) events.WaitReason {
-	return events.WaitReason{State: "approve", What: "approval", Summary: "waits for 1 more approval", Rule: "2 × release-manager, not an author",
-		Missing: missing, Have: []string{"li at 14:55"}, Can: []string{"marta"}, Cannot: []string{"ana: an author of the change"},
+// approvalWaitReason returns an approval that has one of the two approvals that it
+// needs, and also needs alsoMissing.
+func approvalWaitReason(alsoMissing ...string) events.WaitReason {
+	seat := events.SeatView{Role: "release-manager", Count: 2, Taken: 1}
+	return withSummary(events.WaitReason{State: "approve", What: events.WaitApproval, Rule: "quorum 2 × release-manager; excluding authors",
+		Environments: []string{"production"}, Seats: []events.SeatView{seat}, Missing: append([]string{render.MissingApprovals(seat)}, alsoMissing...),
+		Have: []string{"li (release-manager) approved at 14:55 UTC"}, Can: []string{"marta"}, Cannot: []string{"ana is an author of this change"},
 		Since: ptr(ago(10 * time.Minute)), Until: ptr(now.Add(23*time.Hour + 50*time.Minute)), Content: "sha256:" + strings.Repeat("ef", 32),
-		Next: []string{"penstock approve " + runID + " approve"}}
+		Next: []string{"penstock approve " + runID + " approve"}})
+}
+
+// withSummary sets r's summary as the server does.
+func withSummary(r events.WaitReason) events.WaitReason {
+	r.Summary = render.Paragraph(render.Wait(&r, render.Clock{Now: now}))
+	return r
 }
 
 func doneRun(outcome string) events.RunView {
@@ -58,12 +69,13 @@ func doneRun(outcome string) events.RunView {
 	if outcome != events.Succeeded {
 		r.State, r.Message = "stopped", "1.2 was not built"
 	}
+	r.End = &events.EndReason{Cause: events.EndedInState, State: r.State, Message: r.Message}
 	return r
 }
 
 func TestTextOutput_Golden(t *testing.T) {
 	f := newFakeEngine(t)
-	why := events.WhyView{Run: waitingRun(), Short: "waits for 1 more approval by release-manager", Waiting: waitingRun().Waiting}
+	why := events.WhyView{Run: waitingRun(), Short: render.Waiting(waitingRun().Waiting), Waiting: waitingRun().Waiting}
 	f.stubResults(events.VerbGet, waitingRun())
 	f.stubResults(events.VerbWhy, why)
 	f.stubResults(events.VerbList, events.RunList{Runs: []events.RunView{waitingRun(), doneRun("succeeded"), doneRun("failed")}, Next: "c9"})
@@ -82,7 +94,7 @@ func TestTextOutput_Golden(t *testing.T) {
 	f.stubResults(events.VerbVerify, events.Verification{Run: runID, Records: 13, Decisions: 4, Head: strings.Repeat("9a", 32), OK: true})
 	f.stubResults(events.VerbEnvironments, events.Environments{Environments: []events.EnvironmentView{{Name: "production", Holder: runID, Queue: []string{"aaaa", "bbbb"},
 		Artifact: "sha256:" + strings.Repeat("cd", 32), Run: "previous", URL: "http://127.0.0.1:9000", At: ptr(ago(26 * time.Hour)),
-		Commit: strings.Repeat("1f", 20), Instances: 2, Healthy: 1, Restarts: 7}, {Name: "staging", Closed: "frozen: year end", Until: ptr(now.Add(13 * time.Hour)), Drift: "nothing runs"}}})
+		Commit: strings.Repeat("1f", 20), Instances: 2, Healthy: 1, Restarts: 7}, {Name: "staging", Closed: "frozen: year end", Closure: &events.Closure{Kind: events.ClosedByFreeze, Reason: "year end"}, Until: ptr(now.Add(13 * time.Hour)), Drift: "nothing is running"}}})
 	for name, args := range map[string][]string{
 		"environments": {"environments"},
 		"get":          {"get", "k3f9"},
@@ -105,7 +117,7 @@ func TestAuditShow_PrintsRulesAndEvents(t *testing.T) {
 			"in":{"id":"x","kind":"run.decide","by":"ana","decide":{"id":"x","run":"` + runID + `","state":"approve","decision":"approved","comment":"mine"}},
 			"ans":{"status":"refused","code":"denied","reason":"ana is an author of the change"},
 			"dec":[{"rule":"spec.require.four eyes","src":"approvals.exists(a, a.user != run.requestedBy)","of":"Environment/production","in":{"approvals":[]},"value":false}],
-			"ev":[{"type":"dev.penstock.approval.refused.v1","data":{"state":"approve","by":"ana","decision":"approved","reason":"an author of the change"}}],
+			"ev":[{"type":"dev.penstock.approval.refused.v1","data":{"state":"approve","by":"ana","decision":"approved","reason":"ana is an author of the change"}}],
 			"state":{}}`)}}})
 	args := []string{"audit", "show", "k3f9"}
 	checkGolden(t, "records", args, runCLI(t, args...))
@@ -162,8 +174,8 @@ func TestRun_SendsInputsAsStrings(t *testing.T) {
 
 func TestExitCodes(t *testing.T) {
 	f := newFakeEngine(t)
-	f.stubError(events.VerbGet, events.CodeNotFound, `there is no run "nope"`)
-	f.stubError(events.VerbStart, events.CodeInvalid, `input "commit" is missing`)
+	f.stubErrorWithResult(events.VerbGet, events.CodeNotFound, `run "nope" not found`, events.NotFound{Missing: events.MissingRun})
+	f.stubInputError(events.InputError{Input: "commit", Code: events.InputMissing, Message: "missing"})
 	f.stubError(events.VerbCancel, events.CodeConflict, "the run has ended")
 	f.handle(events.VerbList, func(json.RawMessage) events.Answer {
 		return events.Answer{Status: events.StatusError, Code: events.CodeFull, Reason: "the disk is full"}
@@ -173,8 +185,8 @@ func TestExitCodes(t *testing.T) {
 		args []string
 		want string
 	}{
-		{exitNotFound, []string{"get", "nope"}, `penstock: there is no run "nope"`},
-		{exitNotFound, []string{"get", "nope"}, "hint: run penstock runs to list"},
+		{exitNotFound, []string{"get", "nope"}, `penstock: run "nope" not found`},
+		{exitNotFound, []string{"get", "nope"}, "hint: to list the runs: penstock runs"},
 		{exitUsage, []string{"run", "checkout-release"}, `input "commit" is missing`},
 		{exitUsage, []string{"run", "checkout-release"}, "hint: --input commit=$(git rev-parse HEAD)"},
 		{exitUsage, []string{"run", "checkout-release", "commit=1f2e"}, "hint: --input commit=1f2e"},
@@ -188,7 +200,7 @@ func TestExitCodes(t *testing.T) {
 		{exitUsage, []string{"aprove", "x"}, "did you mean penstock approve?"},
 		{exitUsage, []string{"events", "folow"}, "did you mean penstock events follow?"},
 		{exitDenied, []string{"auth", "list"}, "requires an administrator's credential"},
-		{exitDenied, []string{"runs", "--credential", "nope.json"}, "no such file"},
+		{exitDenied, []string{"runs", "--credential", "nope.json"}, "credential file nope.json not found"},
 	} {
 		got := runCLI(t, c.args...)
 		if got.code != c.code || !strings.Contains(got.stderr, c.want) || got.out != "" {
@@ -286,7 +298,7 @@ func TestServer_AddressInUseHint(t *testing.T) {
 
 func TestJSONOutput_Errors(t *testing.T) {
 	f := newFakeEngine(t)
-	f.stubError(events.VerbGet, events.CodeNotFound, "there is no such run")
+	f.stubError(events.VerbGet, events.CodeNotFound, "run not found")
 	for _, args := range [][]string{{"get", "nope", "-o", "json"}, {"get", "--nope", "-ojson"}} {
 		got := runCLI(t, args...)
 		var e struct {
@@ -368,7 +380,7 @@ func TestApply_FileEncodings(t *testing.T) {
 	if sent := lastRequest[events.Apply](f, events.VerbApply); len(sent.Files) != 1 || sent.Files[0].Content != "#ü" {
 		t.Errorf("sent %+v", sent)
 	}
-	if got := runCLIWithStdin(t, "#\xfc", "apply", "-f", "-"); got.code != exitUsage || !strings.Contains(got.stderr, "not UTF-8: line 1") {
+	if got := runCLIWithStdin(t, "#\xfc", "apply", "-f", "-"); got.code != exitUsage || !strings.Contains(got.stderr, "not valid UTF-8: line 1") {
 		t.Errorf("Windows-1252: exit code %d, %s", got.code, got.stderr)
 	}
 }
@@ -382,7 +394,7 @@ func TestDuplicateJSONKeysAreRejected(t *testing.T) {
 	}
 	const twice = "{\"specversion\": \"1.0\", \"id\": \"1\", \"source\": \"s\", \"type\": \"t\",\n\"data\": [{\"to\": 1,\n\"to\": 2}]}"
 	for _, args := range [][]string{{"run", "release", "--inputs", "-"}, {"events", "publish", "-"}, {"events", "publish", "--type", "t", "--data-json", twice}} {
-		if got := runCLIWithStdin(t, twice, args...); got.code != exitUsage || !strings.Contains(got.stderr, `line 3: the key "to" is there twice`) {
+		if got := runCLIWithStdin(t, twice, args...); got.code != exitUsage || !strings.Contains(got.stderr, `line 3: duplicate key "to"`) {
 			t.Errorf("%q: exit code %d, %s", args, got.code, got.stderr)
 		}
 	}
@@ -431,7 +443,7 @@ func TestCredential_FindsLastStartedServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := runCLI(t, "credential", "-o", "json")
-	if got.code != 0 || !strings.Contains(got.out, `"from": "the server that was started last"`) {
+	if got.code != 0 || !strings.Contains(got.out, `"from": "the most recently started server"`) {
 		t.Errorf("exit %d\n%s%s", got.code, got.out, got.stderr)
 	}
 	pointer, err := lastServerFile()
@@ -446,6 +458,18 @@ func TestCredential_FindsLastStartedServer(t *testing.T) {
 	}
 	if got := runCLI(t, "runs"); got.code != exitDenied || !strings.Contains(got.stderr, "marta.json") {
 		t.Errorf("a server that has gone: exit %d\n%s", got.code, got.stderr)
+	}
+}
+
+func TestCredential_MissingInDataDirHint(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PENSTOCK_CREDENTIAL", "")
+	t.Setenv("PENSTOCK_DATA", dir)
+	for _, args := range [][]string{{"runs"}, {"runs", "--data", dir}} {
+		got := runCLI(t, args...)
+		if got.code != exitDenied || !strings.Contains(got.stderr, "hint: the server creates this file when it starts: penstock server --data "+shellQuote(dir)) {
+			t.Errorf("%q: exit %d\n%s", args, got.code, got.stderr)
+		}
 	}
 }
 
@@ -505,7 +529,7 @@ func TestApply_ConfirmsRemovalOrWeakening(t *testing.T) {
 func TestRun_SuggestsWorkflowAndFullCommit(t *testing.T) {
 	f := newFakeEngine(t)
 	f.stubResults(events.VerbDefinitions, events.Definitions{Definitions: []events.Definition{{Kind: "Workflow", Name: "release"}}})
-	f.stubError(events.VerbStart, events.CodeNotFound, `there is no workflow "relase"`)
+	f.stubError(events.VerbStart, events.CodeNotFound, `workflow "relase" not found`)
 	if got := runCLI(t, "run", "relase"); got.code != exitNotFound || !strings.Contains(got.stderr, "hint: did you mean release?") {
 		t.Errorf("a workflow: exit %d\n%s", got.code, got.stderr)
 	}
@@ -516,7 +540,7 @@ func TestRun_SuggestsWorkflowAndFullCommit(t *testing.T) {
 	if full == "" {
 		t.Skip("needs git")
 	}
-	f.stubError(events.VerbStart, events.CodeInvalid, `workflow release: input "commit": "`+full[:7]+`" does not match the pattern ^[0-9a-f]{40}$`)
+	f.stubInputError(events.InputError{Input: "commit", Code: events.InputPattern, Message: "the value does not match the pattern"})
 	if got := runCLI(t, "run", "release", "-i", "commit="+full[:7]); got.code != exitUsage || !strings.Contains(got.stderr, "the full hash: --input commit="+full+"\n") {
 		t.Errorf("a short commit: exit %d\n%s", got.code, got.stderr)
 	}
@@ -532,7 +556,7 @@ func TestWatch_PrintsErrorOutputOnce(t *testing.T) {
 	}, 20)
 	f.stubRunEndsAfter("failed", 1)
 	got := runCLI(t, "watch", "k3f9")
-	if strings.Count(got.out, "want 3, got 4") != 1 || !strings.Contains(got.out, "command task failed [exit_1] exit code 1\n    | FAIL TestCart\n    | want 3, got 4\n") || strings.Count(got.out, "[exit_1]") != 3 {
+	if strings.Count(got.out, "want 3, got 4") != 1 || !strings.Contains(got.out, "The command task failed: exit code 1 [exit_1]\n    | FAIL TestCart\n    | want 3, got 4\n") || strings.Count(got.out, "[exit_1]") != 3 {
 		t.Errorf("exit %d\n%s", got.code, got.out)
 	}
 }

@@ -194,8 +194,11 @@ func (s *Service) webhookURL(ctx context.Context, name string) (string, error) {
 func localAddressWarning(address string, c connect.Connection) string {
 	local := func(text string) bool {
 		u, err := url.Parse(text)
+		if err != nil {
+			return false
+		}
 		ip := net.ParseIP(u.Hostname())
-		return err == nil && (u.Hostname() == "localhost" || ip != nil && (ip.IsLoopback() || ip.IsUnspecified()))
+		return u.Hostname() == "localhost" || ip != nil && (ip.IsLoopback() || ip.IsUnspecified())
 	}
 	if c.Kind == connect.Slack || !local(address) || c.URL != "" && local(c.URL) {
 		return ""
@@ -327,10 +330,10 @@ func (s *Service) connectionView(ctx context.Context, c connect.Connection) even
 func (s *Service) removeConnection(ctx context.Context, who Principal, req events.RemoveConnection) (*events.ConnectionRemoved, error) {
 	c, err := s.o.Connections.Get(req.Name)
 	if err != nil {
-		return nil, requestErrorf(events.CodeNotFound, "%v; list connections with penstock connect list", err)
+		return nil, notFoundErrorf(events.MissingConnection, "%v; list connections with penstock connect list", err)
 	}
 	if req.Repository != "" && !slices.Contains(c.Repositories, req.Repository) {
-		return nil, requestErrorf(events.CodeNotFound, "the server did not create a webhook in %s for connection %s", req.Repository, c.Name)
+		return nil, notFoundErrorf(events.MissingWebhook, "the server did not create a webhook in %s for connection %s", req.Repository, c.Name)
 	}
 	out := events.ConnectionRemoved{Left: s.uninstallWebhooks(ctx, c, req.Repository)}
 	if req.Repository == "" {

@@ -48,6 +48,9 @@ func (s *Service) describeEnvironment(name string) events.EnvironmentView {
 	v := environmentView(name, e)
 	d := s.admissionStatus(name, e)
 	v.Open, v.Closed, v.Until = d.Open, d.Reason, optionalTime(d.Until)
+	if !d.Open {
+		v.Closure = &d.Closure
+	}
 	v.Name, v.Undefined = s.displayName(name), s.o.Definitions.Current().Environments[name] == nil
 	if def := s.o.Definitions.Current().Environments[name]; def != nil {
 		v.Description, v.Labels = def.Metadata.Description, def.Metadata.Labels
@@ -156,7 +159,7 @@ func environmentView(name string, e *env.Environment) events.EnvironmentView {
 }
 
 func (s *Service) freeEnvironment(ctx context.Context, who Principal, req events.FreeEnvironment) (a events.Answer, err error) {
-	if err := s.checkScopedPermission(who, workflows.ActEnvFree, req.Environment); err != nil {
+	if err := s.checkScopedPermission(who, record.InEnvFree, req.Environment); err != nil {
 		return a, err
 	}
 	state, _, err := s.o.Owner.State(ctx, record.Environment, req.Environment)
@@ -188,7 +191,7 @@ func (s *Service) freeEnvironment(ctx context.Context, who Principal, req events
 // holdHandler returns the handler that sets or removes holds on an environment.
 func holdHandler(kind string) func(*Service, context.Context, Principal, events.HoldEnvironment) (events.Answer, error) {
 	return func(s *Service, ctx context.Context, who Principal, req events.HoldEnvironment) (a events.Answer, err error) {
-		if err := s.checkScopedPermission(who, workflows.ActEnvHold, req.Environment); err != nil {
+		if err := s.checkScopedPermission(who, kind, req.Environment); err != nil {
 			return a, err
 		}
 		if err := s.checkEnvironmentExists(req.Environment); err != nil {
@@ -208,31 +211,28 @@ func (s *Service) checkEnvironmentExists(environment string) error {
 }
 
 func (s *Service) environmentNotFound(name string) error {
-	return notFoundError("environment", name, s.o.Definitions.Current().Environments)
+	return unknownNameError(events.MissingEnvironment, name, s.o.Definitions.Current().Environments)
 }
 
-// notFoundError returns the error for an undefined name, and suggests the closest
+// unknownNameError returns the error for an undefined name, and suggests the closest
 // defined one.
-func notFoundError[T any](kind, name string, defined map[string]T) error {
+func unknownNameError[T any](kind, name string, defined map[string]T) error {
 	near := workflows.Nearest(name, slices.Sorted(maps.Keys(defined)))
 	if near != "" {
 		near = "; did you mean " + near + "?"
 	}
-	return requestErrorf(events.CodeNotFound, "%s %q not found%s", kind, name, near)
+	return notFoundErrorf(kind, "%s %q not found%s", kind, name, near)
 }
 
 // checkScopedPermission enforces the stricter permissions of an installation with an
 // owner. The environment cannot do that itself, because it does not know the owner
-// and always uses the broad legacy scope.
-func (s *Service) checkScopedPermission(who Principal, action, environment string) error {
+// and always uses the broad legacy scope. kind is the kind of command.
+func (s *Service) checkScopedPermission(who Principal, kind, environment string) error {
+	action := actionByInputKind[kind]
 	if s.o.Definitions.Owner() == "" || s.hasPermission(who, action, workflows.EnvironmentOf(environment)) {
 		return nil
 	}
-	do := strings.TrimPrefix(action, "environment.") + " the environment"
-	if _, _, flag := workflows.CutFlagPlace(environment); flag && action == workflows.ActEnvHold {
-		do = "switch the flag"
-	}
-	return requestErrorf(events.CodeDenied, "%s may not %s %s: %s", who.Name, do, s.displayName(environment), s.denialReason(who, action, workflows.EnvironmentOf(environment)))
+	return requestErrorf(events.CodeDenied, "%s is not allowed to %s %s: %s", who.Name, commandPhrases[kind], s.displayName(environment), s.denialReason(who, action, workflows.EnvironmentOf(environment)))
 }
 
 func (s *Service) breakGlass(ctx context.Context, who Principal, req events.BreakGlass) (events.Answer, error) {

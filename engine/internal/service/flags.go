@@ -73,7 +73,7 @@ func switchFlagHandler(kind string) func(*Service, context.Context, Principal, e
 				return a, err
 			}
 		}
-		if err := s.checkScopedPermission(who, workflows.ActEnvHold, place); err != nil {
+		if err := s.checkScopedPermission(who, kind, place); err != nil {
 			return a, err
 		}
 		return s.sendCommand(ctx, who, record.Environment, place, record.Input{ID: who.Name + ":" + req.ID, Kind: kind,
@@ -87,7 +87,7 @@ func (s *Service) checkFlagAndEnvironment(flag, environment string) error {
 	cat := s.o.Definitions.Current()
 	switch {
 	case cat.Flags[flag] == nil:
-		return notFoundError("flag", flag, cat.Flags)
+		return unknownNameError(events.MissingFlag, flag, cat.Flags)
 	case cat.Environments[environment] == nil:
 		return s.environmentNotFound(environment)
 	}
