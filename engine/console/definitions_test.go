@@ -28,9 +28,9 @@ func TestDefinition_MarksInactiveVersion(t *testing.T) {
 func TestServerStatus_ShowsProblems(t *testing.T) {
 	t.Parallel()
 	worker := events.WorkerInfo{Pool: "default", Hello: events.Hello{Worker: "w/1", Kinds: []string{"build"}, Busy: 1, Slots: 4, TaskKeys: []string{"old"}}}
-	info := events.ServerInfo{TaskKeys: []string{"new"}, Workers: []events.WorkerInfo{worker}, Engines: []events.EngineInfo{{Instance: "e1", Partitions: 256, Clock: "it jumped"}}}
+	info := events.ServerInfo{TaskKeys: []string{"new"}, Workers: []events.WorkerInfo{worker}, Engines: []events.EngineInfo{{Instance: "e1", Partitions: 256, Clock: "the wall clock jumped"}}}
 	flow := newDefinitionText("Workflow", "release", "metadata: {name: release}\nspec: {initial: look, states: {look: {task: scan, next: done}, done: {final: succeeded}}}")
-	assertPageShows(t, httpGet(newTestConsole(withDefinitions(fakeService{events.VerbServer: info}, flow)), "marta's", "/server"), "Some tasks have no worker", "scan", "w/1", "Not accepting tasks", "1 of 4", "e1", "it jumped")
+	assertPageShows(t, httpGet(newTestConsole(withDefinitions(fakeService{events.VerbServer: info}, flow)), "marta's", "/server"), "Some tasks have no worker", "scan", "w/1", "Not accepting tasks", "1 of 4", "e1", "The wall clock jumped")
 	info.Degraded = []string{"the disk is nearly full"}
 	assertPageShows(t, httpGet(newTestConsole(fakeService{events.VerbServer: info}), "marta's", "/server"), "The server is degraded", "the disk is nearly full")
 	assertPageShows(t, httpGet(newTestConsole(fakeService{}), "marta's", "/server"), "No worker is connected")

@@ -140,19 +140,19 @@ var Operations = []Operation{
 			Sent: object{"authors": []any{"ana", "git:ben@acme.example"}, "comment": "the history was rewritten"}},
 	}},
 	{Verb: events.VerbBreakGlass, contract: handledBy((*Service).breakGlass), Noted: true, HTTP: []Route{
-		{ID: "break-glass", Path: "POST /v1/runs/{run}/break-glass", Summary: "Give a run break-glass access",
+		{ID: "break-glass", Path: "POST /v1/runs/{run}/break-glass", Summary: "Use an emergency override",
 			About: "Lets this run bypass the rules, policies, windows and holds of an environment. It never bypasses the lock or an approval in the workflow.",
 			Body:  "GlassBody",
 			Sent:  object{"environment": "production", "reason": "the shop is down"}},
 	}},
 	{Verb: events.VerbReview, contract: handledBy((*Service).reviewOverride), Noted: true, HTTP: []Route{
-		{ID: "review-run", Path: "POST /v1/runs/{run}/review", Summary: "Review break-glass access",
+		{ID: "review-run", Path: "POST /v1/runs/{run}/review", Summary: "Review an emergency override",
 			About: "Confirms that the caller has reviewed the access. The caller must be allowed to approve for the environment, and must not have started the run or used the access.",
 			Body:  "ReviewBody",
 			Sent:  object{"comment": "the fix was correct and has since passed tests"}},
 	}},
 	{Verb: events.VerbReviews, contract: handledBy((*Service).listPendingReviews), Reads: true, HTTP: []Route{
-		{ID: "list-reviews", Path: "GET /v1/reviews", Summary: "List break-glass access to review",
+		{ID: "list-reviews", Path: "GET /v1/reviews", Summary: "List emergency overrides to review",
 			About:  "Lists break-glass access that has not been reviewed, newest runs first.",
 			Fields: "limit=50 cursor",
 			Answered: object{"reviews": []any{object{"run": exampleID, "title": "shop 9b2f1c", "workflow": "release", "environment": "production",
@@ -264,7 +264,7 @@ var Operations = []Operation{
 		{ID: "list-access", Path: "GET /v1/access", Summary: "List permissions",
 			About:  "Lists who may do what, and which permission in Roles grants it. With action, reports whether a user may do it and which permission decides. Asking about other users requires unrestricted run.read.",
 			Fields: "who action thing at", Errors: []int{404},
-			Answered: object{"definitions": exampleDigest, "allowed": false, "why": "people.yaml:16 gives ana environment.hold for shop-* only; li may (people.yaml:11)"}},
+			Answered: object{"definitions": exampleDigest, "allowed": false, "why": "no permission gives ana environment.hold; allowed for li (people.yaml:11)"}},
 	}},
 	{Verb: events.VerbMe, contract: handledBy((*Service).getCurrentUser), Reads: true, Anybody: true, HTTP: []Route{
 		{ID: "get-me", Path: "GET /v1/me", Summary: "Get the current user",
@@ -362,13 +362,13 @@ var Operations = []Operation{
 				"environments": []any{object{"environment": "production", "share": 25, "since": "2026-11-23T15:15:37Z", "run": "01976b3e9d1c"}}}}}},
 	}},
 	{Verb: events.VerbFlagOff, contract: handledBy(switchFlagHandler(record.InFlagOff)), Noted: true, HTTP: []Route{
-		{ID: "switch-flag-off", Path: "POST /v1/flags/{flag}/off", Summary: "Switch off a feature flag",
+		{ID: "switch-flag-off", Path: "POST /v1/flags/{flag}/off", Summary: "Turn off a feature flag",
 			About: "Immediately gives all users in an environment the flag's default, until the flag is switched on again.",
 			Body:  "SwitchFlagBody",
 			Sent:  object{"environment": "production", "reason": "payments fail"}},
 	}},
 	{Verb: events.VerbFlagOn, contract: handledBy(switchFlagHandler(record.InFlagOn)), Noted: true, HTTP: []Route{
-		{ID: "switch-flag-on", Path: "POST /v1/flags/{flag}/on", Summary: "Switch on a feature flag",
+		{ID: "switch-flag-on", Path: "POST /v1/flags/{flag}/on", Summary: "Turn on a feature flag",
 			About: "Restores the rollout that was in effect when the flag was switched off.",
 			Body:  "SwitchFlagBody",
 			Sent:  object{"environment": "production"}},
