@@ -805,7 +805,7 @@ type EngineInfo struct {
 	Leaving    bool      `json:"leaving,omitempty"`    // whether it is shutting down and handing over its work
 	// Stopped are the partitions that are stopped until an administrator resumes them.
 	Stopped []StoppedPartition `json:"stopped,omitempty"`
-	Clock   string             `json:"clock,omitempty"` // why its timers are suspended; omitted if they are not
+	Clock   string             `json:"clock,omitempty"` // why its timers are paused; omitted if they are not
 	// Differ lists the partitions in which a replayed decision gives a different result.
 	// They continue to work.
 	Differ []StoppedPartition `json:"differ,omitempty"`

@@ -34,7 +34,7 @@ func click(ctx context.Context, person *bus.Conn, id, decision, comment string, 
 	about.ID, about.Decision, about.Comment = id, decision, comment
 	answer, err := person.Request(ctx, events.VerbDecide, about, nil)
 	if refusal, ok := errors.AsType[*bus.Refusal](err); ok {
-		return "not counted: " + refusal.Reason, nil
+		return "this does not count: " + refusal.Reason, nil
 	}
 	if err != nil {
 		return "", err // nobody answered; the same click may be sent again
@@ -46,7 +46,7 @@ func click(ctx context.Context, person *bus.Conn, id, decision, comment string, 
 func Example_bot() {
 	credential, end := bus.ServeBot(func(d events.Decide) events.Answer {
 		if d.Content != "sha256:af1e" {
-			return events.Answer{Status: events.StatusRefused, Code: events.CodeConflict, Reason: "the change was modified after you viewed it"}
+			return events.Answer{Status: events.StatusRefused, Code: events.CodeConflict, Reason: "the decision is about something else than what waits now"}
 		}
 		return events.Answer{Status: events.StatusApplied, Record: 22}
 	})
@@ -76,6 +76,6 @@ func Example_bot() {
 	// Output:
 	// release 1f2e3d4 waits: 1 more release-manager
 	// approved, record 22 <nil>
-	// not counted: the change was modified after you viewed it <nil>
+	// this does not count: the decision is about something else than what waits now <nil>
 	// context canceled
 }
