@@ -114,7 +114,7 @@ func TestWhy_ReportsSuspendedTimers(t *testing.T) {
 	ahead.Store(int64(20 * 24 * time.Hour))
 	var why events.WhyView
 	m.mustRequest(t, events.VerbWhy, events.GetRun{Run: r.ID}, &why)
-	if got := why.Waiting[0].Summary; !strings.Contains(got, "timers are held") || !strings.Contains(got, "penstock admin clock accept") {
+	if got := why.Waiting[0].Summary; !strings.Contains(got, "timers are paused") || !strings.Contains(got, "penstock admin clock accept") {
 		t.Errorf("why says %s", got)
 	}
 }

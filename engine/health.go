@@ -57,7 +57,7 @@ func (e *Engine) degradations() map[string]string {
 		}
 	}
 	if why := e.owner.ClockHeld(); why != "" {
-		all["timers"] = "timers are suspended: " + why
+		all["timers"] = why
 	}
 	for _, f := range e.broker.Store().Streams {
 		if f.Nearly() {

@@ -33,11 +33,12 @@ var importRules = []importRule{
 	{"events/wire", nil},       // likewise
 	{"events/gitclient", []string{"events"}},
 	{"events/wire/wiretest", []string{"events/wire"}},
-	{"events/bus", []string{"events", "events/bus/funnel", "events/wire"}},
+	{"events/bus", []string{"events", "events/atomicfile", "events/bus/funnel", "events/wire"}},
 	{"events/sheet", []string{"events"}},
 	{"events/cdevents", []string{"events"}},
 	{"events/forgeapi", []string{"events/render"}},
 	{"events/targets", nil},
+	{"events/atomicfile", nil},
 	{"events/render", []string{"events"}},
 	{"workflows/internal/...", nil}, // these must not depend on definition types
 	{"workflows", []string{"events", "events/render", "events/targets", "workflows/internal/..."}},
@@ -48,13 +49,13 @@ var importRules = []importRule{
 	{"engine/evidence", []string{"events", "events/render", "workflows", "workflows/parse", "engine/record", "engine/run"}},
 	{"engine/scenario", []string{"events", "events/render", "workflows", "engine/record", "engine/run", "engine/env"}},
 	{"engine/internal/journal", []string{"events", "events/bus"}},
-	{"engine/internal/...", []string{"events", "events/render", "events/bus", "workflows", "workflows/parse", "workflows/compare", "workflows/graph", "engine/record", "engine/run", "engine/env", "engine/evidence", "engine/internal/...", "events/bus/funnel", "events/wire", "events/gitclient", "events/cdevents", "events/forgeapi", "events/targets"}},
+	{"engine/internal/...", []string{"events", "events/atomicfile", "events/render", "events/bus", "workflows", "workflows/parse", "workflows/compare", "workflows/graph", "engine/record", "engine/run", "engine/env", "engine/evidence", "engine/internal/...", "events/bus/funnel", "events/wire", "events/gitclient", "events/cdevents", "events/forgeapi", "events/targets"}},
 	{"engine/api", []string{"events", "events/render", "events/bus", "events/sheet", "events/cdevents", "workflows", "engine/record", "engine/internal/index/flags", "engine/internal/service", "engine/internal/connect/webhook"}},
 	{"engine/console", []string{"events", "events/render", "events/bus", "events/sheet", "workflows", "workflows/graph", "workflows/parse", "engine/record", "engine/run", "engine/api", "engine/env", "engine/internal/service"}},
 	{"engine", []string{"events", "events/render", "events/bus", "workflows", "workflows/parse", "engine/..."}},
 	{"workers", []string{"events", "events/render", "events/bus", "workers/internal/..."}},
-	{"workers/...", []string{"events", "events/render", "workers/...", "events/gitclient", "events/forgeapi", "events/targets"}},
-	{"cmd/...", []string{"events", "events/render", "events/bus", "events/sheet", "events/cdevents", "workflows", "workflows/...", "engine", "engine/record", "engine/run", "engine/env", "engine/evidence", "engine/scenario", "workers/...", "cmd/..."}},
+	{"workers/...", []string{"events", "events/atomicfile", "events/render", "workers/...", "events/gitclient", "events/forgeapi", "events/targets"}},
+	{"cmd/...", []string{"events", "events/atomicfile", "events/render", "events/bus", "events/sheet", "events/cdevents", "workflows", "workflows/...", "engine", "engine/record", "engine/run", "engine/env", "engine/evidence", "engine/scenario", "workers/...", "cmd/..."}},
 	{"integration/running", []string{"engine", "events", "events/bus", "workers"}}, // only tests import it
 	{"integration/...", nil},
 }

@@ -73,7 +73,7 @@ func (c *Catalog) Explain(q Question) Access {
 	if e := c.emergencyAccessForRead(q); e != nil {
 		at, what := e.Origin.Place("spec.rollback"), "roll back"
 		if e.allowsBreakGlass(q.Roles) {
-			at, what = e.Origin.Place("spec.breakGlass"), "use break-glass access to"
+			at, what = e.Origin.Place("spec.breakGlass"), "use an emergency override for"
 		}
 		return Access{Allowed: true, Why: fmt.Sprintf("%s:%d lets %s %s %s, which includes reading the run", at.File, at.Line, q.Who, what, e.Metadata.Name)}
 	}

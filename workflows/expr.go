@@ -157,7 +157,10 @@ type Problem struct {
 }
 
 func (p Problem) Error() string {
-	s := p.Pos.String() + ": " + p.Message
+	s := p.Message
+	if position := p.Pos.String(); position != "" {
+		s = position + ": " + s
+	}
 	if p.Hint != "" {
 		s += " (" + p.Hint + ")"
 	}

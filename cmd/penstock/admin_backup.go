@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/penstock-cd/penstock/engine"
+	"github.com/penstock-cd/penstock/events/atomicfile"
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
@@ -44,26 +45,23 @@ func (a *app) runBackup(cmd *cobra.Command, o engine.Options, path string) error
 	} else if err == nil {
 		return usagef("%s already exists", path).withHint("backups never overwrite a file; specify another file or a directory")
 	}
-	tmp, err := os.CreateTemp(filepath.Dir(path), ".penstock-backup-*")
+	var m *engine.BackupManifest
+	err := atomicfile.Write(path, 0o600, func(f *os.File) (err error) {
+		if err := a.writeBackup(cmd, o, f); err != nil {
+			return err
+		}
+		if _, err := f.Seek(0, io.SeekStart); err != nil {
+			return err
+		}
+		if m, err = engine.VerifyBackup(f); err != nil {
+			return err
+		}
+		if _, err := os.Lstat(path); err == nil {
+			return fmt.Errorf("%s was created while the backup was running; specify another file", path)
+		}
+		return nil
+	})
 	if err != nil {
-		return err
-	}
-	defer os.Remove(tmp.Name())
-	defer tmp.Close()
-	if err := a.writeBackup(cmd, o, tmp); err != nil {
-		return err
-	}
-	if err := tmp.Sync(); err != nil {
-		return err
-	}
-	if _, err := tmp.Seek(0, io.SeekStart); err != nil {
-		return err
-	}
-	m, err := engine.VerifyBackup(tmp)
-	if err != nil {
-		return err
-	}
-	if err := os.Rename(tmp.Name(), path); err != nil {
 		return err
 	}
 	return a.printBackup(m, path)

@@ -204,7 +204,7 @@ func (a *app) writeCredential(cred *bus.Credential, out credentialOutput) (err e
 	case out.file == "":
 		return a.printJSON(cred)
 	case out.tokenOnly:
-		err = writeFileAtomic(out.file, []byte(cred.Token+"\n"))
+		err = writePrivateFile(out.file, []byte(cred.Token+"\n"))
 	case out.existing != nil:
 		out.existing.Renew(cred)
 		err = out.existing.Write(out.file)

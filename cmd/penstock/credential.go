@@ -196,7 +196,7 @@ func (a *app) warnIfCredentialExpiring() {
 	if before, err := os.ReadFile(name); err == nil && string(before) == today {
 		return
 	}
-	if writeFileAtomic(name, []byte(today)) != nil { // without the marker file, the warning would repeat every time
+	if writePrivateFile(name, []byte(today)) != nil { // without the marker file, the warning would repeat every time
 		return
 	}
 	a.printNote("your credential expires at %s; ask an administrator to renew it: penstock auth %s renew %s", a.formatTime(a.expiringCredential.ExpiresAt), a.expiringCredential.Kind, shellQuote(a.expiringCredential.Name))

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/penstock-cd/penstock/events/atomicfile"
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
@@ -114,7 +115,7 @@ func rememberServer(path string, folders ...string) error {
 	if err != nil {
 		return err
 	}
-	return writeFileAtomic(pointer, []byte(path+"\n"))
+	return writePrivateFile(pointer, []byte(path+"\n"))
 }
 
 // markServerStopped records that the server with the admin credential at path was
@@ -142,25 +143,16 @@ func (s localServer) save() error {
 	if err != nil {
 		return err
 	}
-	return writeFileAtomic(name, p)
+	return writePrivateFile(name, p)
 }
 
-// writeFileAtomic atomically writes a file that only the current user can read.
-func writeFileAtomic(name string, content []byte) error {
-	dir := filepath.Dir(name)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+// writePrivateFile atomically writes a file that only the current user can read, and
+// creates its directory if necessary.
+func writePrivateFile(name string, content []byte) error {
+	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return err
 	}
-	tmp, err := os.CreateTemp(dir, ".new-*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(tmp.Name())
-	_, err = tmp.Write(content)
-	if err := errors.Join(err, tmp.Close()); err != nil {
-		return err
-	}
-	return os.Rename(tmp.Name(), name)
+	return atomicfile.WriteFile(name, content, 0o600)
 }
 
 // lastServerCredential returns the path most recently passed to rememberServer.

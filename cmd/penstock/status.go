@@ -88,7 +88,7 @@ func (a *app) printEngines(engines []events.EngineInfo) {
 			state = append(state, fmt.Sprintf("partition %d is running, but a decision replays to a different result: %s", p.Partition, p.Reason))
 		}
 		if e.Clock != "" {
-			state = append(state, "timers are paused: "+e.Clock)
+			state = append(state, e.Clock)
 		}
 		for _, name := range e.Folders {
 			state = append(state, "its copy of "+name+" differs from the active definitions")

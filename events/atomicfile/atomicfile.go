@@ -33,7 +33,7 @@ func Write(path string, perm fs.FileMode, write func(f *os.File) error) error {
 	if err := os.Rename(f.Name(), path); err != nil {
 		return err
 	}
-	return SyncDir(filepath.Dir(path))
+	return syncDir(filepath.Dir(path))
 }
 
 // WriteFile is like Write for contents that are in memory.
@@ -44,9 +44,9 @@ func WriteFile(path string, contents []byte, perm fs.FileMode) error {
 	})
 }
 
-// SyncDir flushes a directory's entries to disk, except on Windows, which does not
+// syncDir flushes a directory's entries to disk, except on Windows, which does not
 // support that.
-func SyncDir(dir string) error {
+func syncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil
 	}

@@ -9,10 +9,10 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/atomicfile"
 )
 
 // Credential holds what a program needs to reach Penstock: the bus address, the
@@ -104,16 +104,5 @@ func (c *Credential) Write(path string) error {
 	if err != nil {
 		return err
 	}
-	tmp, err := os.CreateTemp(filepath.Dir(path), ".credential-*") // CreateTemp uses mode 0600
-	if err != nil {
-		return err
-	}
-	defer os.Remove(tmp.Name())
-	// Sync before the rename so that a power failure leaves either the old credential
-	// or the new one, never a partial file.
-	_, err = tmp.Write(append(p, '\n'))
-	if err = errors.Join(err, tmp.Sync(), tmp.Close()); err != nil {
-		return err
-	}
-	return os.Rename(tmp.Name(), path)
+	return atomicfile.WriteFile(path, append(p, '\n'), 0o600)
 }

@@ -266,7 +266,7 @@ func serverEvent(eventType string, h *events.Happening, _ Clock) string {
 	case events.PartitionResumed:
 		return h.By + " resumed a partition" + detail(h.Reason)
 	case events.ClockStepped:
-		return "Timers are paused" + detail(h.Reason)
+		return "Clock problem" + detail(h.Reason)
 	case events.Notification:
 		return "Notified " + h.Channel + detail(h.Text)
 	case events.NotificationCollected:

@@ -185,7 +185,7 @@ var exampleEvents = map[string][]events.Happening{
 	events.StoreRecovered:        {{By: "PENSTOCK_LOG"}},
 	events.PartitionStopped:      {{Reason: "partition 7: record 12 is missing"}},
 	events.PartitionResumed:      {{By: "admin", Reason: "restored from a backup"}},
-	events.ClockStepped:          {{Reason: "the clock jumped ahead by 2h"}},
+	events.ClockStepped:          {{Reason: "the wall clock jumped by 2h; timers are paused until it is back in sync"}},
 	events.Notification:          {{Channel: "releases", Text: "shop 1.4 is live"}},
 	events.NotificationCollected: {{Channel: "releases"}},
 	events.NotificationFailed:    {{Channel: "releases", Error: &events.TaskError{Message: "connection refused"}}},

@@ -202,12 +202,12 @@ func (d *differ) diffBreakGlass(a, b *workflows.BreakGlass) {
 	switch {
 	case a == nil && b == nil:
 	case a == nil:
-		d.addWeakening("break-glass access added: %s may bypass its rules and windows", render.And(b.Roles))
+		d.addWeakening("emergency override added: %s may bypass its rules and windows", render.And(b.Roles))
 	case b == nil:
-		d.addChange("break-glass access removed (was for %s)", render.And(a.Roles))
+		d.addChange("emergency override removed (was for %s)", render.And(a.Roles))
 	default:
-		d.diffSet(a.Roles, b.Roles, weakeningFormat("%s may also use break-glass access"), neutralFormat("%s may no longer use break-glass access"))
-		diffQuantity(d, "time to review break-glass access", a.ReviewWithin, b.ReviewWithin, true, true, false)
+		d.diffSet(a.Roles, b.Roles, weakeningFormat("%s may also use an emergency override"), neutralFormat("%s may no longer use an emergency override"))
+		diffQuantity(d, "time to review an emergency override", a.ReviewWithin, b.ReviewWithin, true, true, false)
 	}
 }
 

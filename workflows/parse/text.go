@@ -15,7 +15,9 @@ func Text(problems []workflows.Problem) string {
 		if i > 0 {
 			b.WriteByte('\n')
 		}
-		b.WriteString(p.Pos.String() + ": ")
+		if position := p.Pos.String(); position != "" {
+			b.WriteString(position + ": ")
+		}
 		if p.Warning {
 			b.WriteString("warning: ")
 		}

@@ -15,6 +15,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+
+	"github.com/penstock-cd/penstock/events/atomicfile"
 )
 
 const (
@@ -169,22 +171,4 @@ func resolveMaxStore(dir string, wanted int64) (int64, error) {
 }
 
 // WriteFile atomically and durably replaces the file at path, with mode 0600.
-func WriteFile(path string, content []byte) error {
-	tmp, err := os.CreateTemp(filepath.Dir(path), ".new-*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(tmp.Name())
-	_, err = tmp.Write(content)
-	if err = errors.Join(err, tmp.Sync(), tmp.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(tmp.Name(), path); err != nil {
-		return err
-	}
-	d, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
+func WriteFile(path string, content []byte) error { return atomicfile.WriteFile(path, content, 0o600) }

@@ -16,13 +16,13 @@ import (
 // runs backward.
 //
 // A wall clock that steps by more than maxDrift is not trusted. Time then advances
-// with the monotonic clock and timers are held, because it is unknown whether they are
+// with the monotonic clock and timers are paused, because it is unknown whether they are
 // due. The hold ends when the wall clock agrees again or an administrator accepts it
 // (accept). If the step matches the time the machine was suspended, the hold ends
 // after a grace period in which workers can send heartbeats again.
 //
 // The NATS server may have a different clock. If the two differ by more than maxDrift
-// at startup, the server's time is used and timers are held until the wall clock
+// at startup, the server's time is used and timers are paused until the wall clock
 // agrees with it. Otherwise one engine with a wrong clock would time out work that the
 // others still wait for, and would write records that are ahead of theirs.
 //
@@ -44,7 +44,7 @@ type clock struct {
 	date          int64         // trusted wall-clock time
 	latest        int64         // upper bound on the wall-clock time
 	server        bool          // using the NATS server's time; the wall clock has disagreed since startup
-	held          string        // why timers are held; empty if they are not
+	held          string        // why timers are paused; empty if they are not
 	since         time.Duration // monotonic time at which the hold began
 	stepSize      time.Duration // size of the wall clock step
 	suspend       bool          // the step matches the time the machine was suspended
@@ -56,7 +56,7 @@ const (
 	suspendHold = time.Minute
 )
 
-// newClock returns a clock. The callback receives the reason when timers are held, and
+// newClock returns a clock. The callback receives the reason when timers are paused, and
 // an empty string when they resume.
 func newClock(o Options, told func(why string)) *clock {
 	is := o.Clock
@@ -156,14 +156,14 @@ func (c *clock) hold(mono, drift time.Duration) {
 	c.suspend = !c.server && slept > 0 && drift-slept < maxDrift && slept-drift < maxDrift
 	switch {
 	case c.server:
-		c.held = fmt.Sprintf("this engine's clock is %s the NATS server's; timers are held until the clocks agree or an administrator confirms the time: penstock admin clock accept", describeSkew(drift))
-		c.log.Error("timers are held", "reason", c.held)
+		c.held = fmt.Sprintf("this engine's clock is %s the NATS server's; timers are paused until the clocks agree or an administrator confirms the time: penstock admin clock accept", describeSkew(drift))
+		c.log.Error("timers are paused", "reason", c.held)
 	case c.suspend:
 		c.held = fmt.Sprintf("the machine was suspended for %v; timers resume in %v", slept.Round(time.Second), suspendHold)
-		c.log.Warn("timers are held", "reason", c.held)
+		c.log.Warn("timers are paused", "reason", c.held)
 	default:
-		c.held = fmt.Sprintf("the wall clock jumped by %v; timers are held until it is back in sync or an administrator confirms the time: penstock admin clock accept", drift.Round(time.Second))
-		c.log.Error("timers are held", "reason", c.held)
+		c.held = fmt.Sprintf("the wall clock jumped by %v; timers are paused until it is back in sync or an administrator confirms the time: penstock admin clock accept", drift.Round(time.Second))
+		c.log.Error("timers are paused", "reason", c.held)
 	}
 	c.pendingNotice = new(c.held)
 }
@@ -176,7 +176,7 @@ func describeSkew(d time.Duration) string {
 	return render.Duration(d.Round(time.Second)) + " ahead of"
 }
 
-// reason returns why timers are held, or "" if they are not.
+// reason returns why timers are paused, or "" if they are not.
 func (c *clock) reason() string {
 	c.mu.Lock()
 	defer c.unlock()
@@ -208,7 +208,7 @@ func (p *partition) ahead() time.Duration {
 // now is logical time in the partition.
 func (p *partition) now() int64 { return max(p.o.clock.now()+p.lead.Load(), p.floor) }
 
-// holds reports whether the partition's timers are held.
+// holds reports whether the partition's timers are paused.
 func (p *partition) holds() bool { return p.o.clock.holds() || p.ahead() > maxDrift }
 
 // accept resumes time from the partition's newest record.
@@ -220,7 +220,7 @@ func (p *partition) accept() {
 	p.calendarDue.poke()
 }
 
-// HeldFor returns a human-readable reason why a run's timers are held. It returns ""
+// HeldFor returns a human-readable reason why a run's timers are paused. It returns ""
 // if they are not, or if another engine owns the partition.
 func (o *Owner) HeldFor(run string) string {
 	p, err := o.partitionFor(record.Run, run)
@@ -231,12 +231,12 @@ func (o *Owner) HeldFor(run string) string {
 		return why
 	}
 	if by := p.ahead(); by > maxDrift {
-		return fmt.Sprintf("the partition's last record is %v ahead of the engine's clock; timers are held until the clock catches up or an administrator confirms the time: penstock admin clock accept", by.Round(time.Second))
+		return fmt.Sprintf("the partition's last record is %v ahead of the engine's clock; timers are paused until the clock catches up or an administrator confirms the time: penstock admin clock accept", by.Round(time.Second))
 	}
 	return ""
 }
 
-// ClockHeld returns a human-readable reason why timers are held, or "" if they are
+// ClockHeld returns a human-readable reason why timers are paused, or "" if they are
 // not.
 func (o *Owner) ClockHeld() string {
 	if why := o.clock.reason(); why != "" {
@@ -254,10 +254,10 @@ func (o *Owner) ClockHeld() string {
 	if n == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the records of %d partitions (including partition %d) are up to %v ahead of this engine's clock; their timers are held until the clock catches up or an administrator confirms the time: penstock admin clock accept", n, of, most.Round(time.Second))
+	return fmt.Sprintf("the records of %d partitions (including partition %d) are up to %v ahead of this engine's clock; their timers are paused until the clock catches up or an administrator confirms the time: penstock admin clock accept", n, of, most.Round(time.Second))
 }
 
-// timersHeld notifies subscribers that timers are held. An empty reason means that
+// timersHeld notifies subscribers that timers are paused. An empty reason means that
 // they resumed, which is not announced. Both request a task recheck, because the
 // server may have expired tasks while a clock was wrong.
 func (o *Owner) timersHeld(why string) {
@@ -281,7 +281,7 @@ func (t *takeover) reportRecordsAhead() {
 	for _, p := range t.parts {
 		if p.ahead() > maxDrift {
 			why := t.o.ClockHeld()
-			t.o.o.Log.Error("timers are held", "reason", why)
+			t.o.o.Log.Error("timers are paused", "reason", why)
 			t.o.timersHeld(why)
 			return
 		}

@@ -153,7 +153,7 @@ var Operations = []Operation{
 	}},
 	{Verb: events.VerbReviews, contract: handledBy((*Service).listPendingReviews), Reads: true, HTTP: []Route{
 		{ID: "list-reviews", Path: "GET /v1/reviews", Summary: "List emergency overrides to review",
-			About:  "Lists break-glass access that has not been reviewed, newest runs first.",
+			About:  "Lists emergency overrides that have not been reviewed, newest runs first.",
 			Fields: "limit=50 cursor",
 			Answered: object{"reviews": []any{object{"run": exampleID, "title": "shop 9b2f1c", "workflow": "release", "environment": "production",
 				"by": "marta", "reason": "the shop is down", "at": "2026-05-04T09:30:00Z", "reviewBy": "2026-05-05T09:30:00Z"}}}},

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/penstock-cd/penstock/events/atomicfile"
 	"github.com/penstock-cd/penstock/workers"
-	"github.com/penstock-cd/penstock/workers/internal/files"
 )
 
 // keepArtifacts is how many executables are kept in addition to the live and the
@@ -38,7 +38,7 @@ func fetchArtifact(ctx context.Context, dir, digest string, from workers.Artifac
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	err := files.WriteAtomic(path, 0o700, func(w io.Writer) error {
+	err := atomicfile.Write(path, 0o700, func(w *os.File) error {
 		h := sha256.New()
 		if err := from.Get(ctx, digest, io.MultiWriter(w, h)); err != nil {
 			return err

@@ -5,10 +5,11 @@ package files
 import (
 	"encoding/json"
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/penstock-cd/penstock/events/atomicfile"
 )
 
 // ErrLocked means that another process holds the lock.
@@ -20,20 +21,7 @@ func Write(path string, v any) error {
 	if err != nil {
 		return err
 	}
-	return WriteAtomic(path, 0o600, func(w io.Writer) error {
-		_, err := w.Write(append(text, '\n'))
-		return err
-	})
-}
-
-// SyncDir flushes a directory's entries to disk.
-func SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	return d.Sync()
+	return atomicfile.WriteFile(path, append(text, '\n'), 0o600)
 }
 
 // Glob returns the sorted paths under dir that match a slash-separated pattern.
