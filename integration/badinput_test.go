@@ -256,7 +256,7 @@ func TestStartRun_ReportsAllInputErrors(t *testing.T) {
 	b.assertRejected(t, b.marta, events.VerbStart, start("simple", map[string]any{"change": "UPPER", "count": "lots", "chnage": "x"}), events.CodeInvalid,
 		`"UPPER" does not match the pattern`, `input "count"`, `input "chnage" is unknown`, "the workflow accepts change and count")
 	b.assertRejected(t, b.marta, events.VerbStart, events.StartRun{Workflow: "simple"}, events.CodeInvalid, "ID", "required")
-	b.assertRejected(t, b.login(bus.KindUser, "nobody"), events.VerbStart, start("simple", map[string]any{"change": "x"}), events.CodeDenied, "nobody may not start simple")
+	b.assertRejected(t, b.login(bus.KindUser, "nobody"), events.VerbStart, start("simple", map[string]any{"change": "x"}), events.CodeDenied, "nobody is not allowed to start simple")
 	b.assertRejected(t, b.marta, events.VerbGet, events.GetRun{Run: "zzzz"}, events.CodeNotFound, `run "zzzz" not found`)
 	b.assertRejected(t, b.marta, "run.fly", nil, events.CodeNotFound, `unknown verb "run.fly"`)
 	b.assertRejected(t, b.marta, events.VerbStart, json.RawMessage(`[1]`), events.CodeInvalid, "invalid JSON in the request")
@@ -586,8 +586,8 @@ func TestInvalidVotes_AreRejectedAndRecorded(t *testing.T) {
 		n++
 		return events.Decide{ID: strconv.Itoa(n), Run: r, Decision: events.Approve, Content: content}
 	}
-	b.assertRejected(t, zoe, events.VerbDecide, decide(first, content), events.CodeDenied, "zoe may not approve runs of guarded")
-	b.assertRejected(t, b.login(bus.KindUser, "stranger"), events.VerbDecide, decide(first, content), events.CodeDenied, "stranger may not approve")
+	b.assertRejected(t, zoe, events.VerbDecide, decide(first, content), events.CodeDenied, "zoe is not allowed to approve runs of guarded")
+	b.assertRejected(t, b.login(bus.KindUser, "stranger"), events.VerbDecide, decide(first, content), events.CodeDenied, "stranger is not allowed to approve")
 	b.assertRejected(t, b.marta, events.VerbDecide, decide(first, ""), events.CodeInvalid, "must include the content digest")
 	b.assertRejected(t, b.marta, events.VerbDecide, decide(first, "sha256:00"), events.CodeConflict, "modified after you viewed it")
 	late := decide(first, content)
@@ -617,7 +617,7 @@ func TestInvalidVotes_AreRejectedAndRecorded(t *testing.T) {
 	}
 	b.assertRejected(t, b.li, events.VerbDecide, decide(first, content), events.CodeConflict, "has already ended (it succeeded)")
 	b.assertRejected(t, b.li, events.VerbCancel, events.CancelRun{ID: "c", Run: first}, events.CodeConflict, "has already ended")
-	b.assertRejected(t, zoe, events.VerbCancel, events.CancelRun{ID: "c", Run: second}, events.CodeDenied, "zoe may not cancel")
+	b.assertRejected(t, zoe, events.VerbCancel, events.CancelRun{ID: "c", Run: second}, events.CodeDenied, "zoe is not allowed to cancel")
 
 	// The user who started a run cannot approve it.
 	var own events.RunView

@@ -105,7 +105,7 @@ func TestBotsPage_GoCodePublishesFollowsAndApproves(t *testing.T) {
 	at := 0
 	for _, want := range []string{
 		": Waiting for release-manager to approve\n",
-		": ana may not approve runs of checkout",
+		": ana is not allowed to approve runs of checkout",
 		"approved, record ",
 		": Succeeded\n",
 	} {
