@@ -53,7 +53,7 @@ spec:
 			}()
 		}
 		said := <-end + <-end
-		for _, want := range []string{"succeeded: ", "green", "failed: ", "the commit is bad", "red"} {
+		for _, want := range []string{"Succeeded", "green", "Failed", "the commit is bad", "red"} {
 			if !strings.Contains(said, want) {
 				t.Errorf("the jobs with %s do not say %q, but:\n%s", job[0], want, said)
 			}

@@ -105,8 +105,8 @@ func differences(stored, replayed map[string]json.RawMessage, v int64) (problems
 }
 
 // sourcePosition matches "file:line:column: " before an error, as workflows.Pos
-// formats it, and " (file:line)" after a name.
-var sourcePosition = regexp.MustCompile(`[^":\\]*:[0-9]+:[0-9]+: | \([^"()\\]*:[0-9]+\)`)
+// formats it, " (file:line)" after a name, and the position of a failed rule.
+var sourcePosition = regexp.MustCompile(`[^":\\]*:[0-9]+:[0-9]+: | \([^"()\\]*:[0-9]+\)|"at":"[^"]*:[0-9]+:[0-9]+"`)
 
 // diffExcerpt returns the part of a around its first difference from b.
 func diffExcerpt(a, b []byte) string {

@@ -55,6 +55,10 @@ func invalidError(format string, args ...any) error {
 	return &Refusal{Status: events.StatusError, Code: events.CodeInvalid, Reason: fmt.Errorf(format, args...).Error()}
 }
 
+// errDuplicateInProgress is a cluster's response to a message whose ID belongs to one
+// that is not committed yet.
+var errDuplicateInProgress = &jetstream.APIError{ErrorCode: 10158}
+
 func (c *Conn) publishIngress(ctx context.Context, e *events.Event, body []byte) error {
 	m := &nats.Msg{
 		Subject: events.IngressSubject(events.DefaultTenant, c.cred.Name, e.Subject, e.Type),
@@ -74,7 +78,9 @@ func (c *Conn) publishIngress(ctx context.Context, e *events.Event, body []byte)
 			continue
 		case err == nil:
 			return nil
-		case !isRetryable(err) && !errors.Is(err, jetstream.ErrNoStreamResponse):
+		case errors.Is(err, errDuplicateInProgress): // an earlier try is waiting for a quorum, and may never get one
+			m.Header.Del(jetstream.MsgIDHeader)
+		case !isRetryable(err) && !errors.Is(err, jetstream.ErrNoStreamResponse) && StoreErrorOf(err) != StoreNoLeader:
 			return explainPublish(e, err)
 		}
 		if pause.sleep(ctx, 0) != nil {

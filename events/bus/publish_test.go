@@ -1,11 +1,13 @@
 package bus
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -108,4 +110,28 @@ func lastMessage(t *testing.T, nc *nats.Conn, stream, subject string) *jetstream
 		t.Fatalf("%s: %v", subject, err)
 	}
 	return m
+}
+
+// electingCluster rejects publishes with the errors of a cluster that is changing its
+// leader, and then passes them on.
+type electingCluster struct {
+	jetstream.JetStream
+	rejections []*server.ApiError
+}
+
+func (c *electingCluster) PublishMsg(ctx context.Context, m *nats.Msg, opts ...jetstream.PublishOpt) (*jetstream.PubAck, error) {
+	if len(c.rejections) == 0 {
+		return c.JetStream.PublishMsg(ctx, m, opts...)
+	}
+	r := c.rejections[0]
+	c.rejections = c.rejections[1:]
+	return nil, fmt.Errorf("nats: %w", &jetstream.APIError{Code: r.Code, ErrorCode: jetstream.ErrorCode(r.ErrCode), Description: r.Description})
+}
+
+func TestPublish_RetriesDuringALeaderChange(t *testing.T) {
+	conn := dial(t, startInstallation(t).ci)
+	conn.js = &electingCluster{conn.js, []*server.ApiError{server.NewJSClusterNotAvailError(), server.NewJSStreamDuplicateMessageConflictError()}}
+	if err := conn.Publish(timeoutContext(t), &events.Event{ID: "1", Type: "x"}); err != nil {
+		t.Error(err)
+	}
 }

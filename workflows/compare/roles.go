@@ -175,7 +175,7 @@ func (d *differ) diffPermissions(before, after []*workflows.Permission) {
 			slices.Sort(actions)
 			for i, action := range actions {
 				if action == workflows.ActEverything {
-					actions[i] = "everything"
+					actions[i] = "do everything"
 				}
 			}
 			limited := ""

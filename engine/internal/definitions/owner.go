@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/compare"
 	"github.com/penstock-cd/penstock/workflows/parse"
@@ -217,7 +218,7 @@ func (s *Store) describeOwnerChange(source string, docs []parse.Document, before
 	}
 	if (s.Owner() == "") != (source == "") {
 		for _, p := range after.WideLines() {
-			lines = append(lines, fmt.Sprintf(reach, lineOf(after, p), strings.Join(p.Beyond(), " and ")))
+			lines = append(lines, fmt.Sprintf(reach, lineOf(after, p), render.And(p.Beyond())))
 		}
 	}
 	return append(lines, s.describeLostAccess(source, after)...)
