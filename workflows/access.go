@@ -204,7 +204,7 @@ func (c *Catalog) describeUnclaimedPools(r Resource) string {
 // describeUnlistedEvents explains that a workflow emits event types that a
 // permission does not list.
 func describeUnlistedEvents(r Resource, types []string) string {
-	return fmt.Sprintf("%s emits events of type %s, which requires definitions: [%s/%s]", r.workflowName, strings.Join(types, ", "), kindEvent, strings.Join(types, ", "+kindEvent+"/"))
+	return fmt.Sprintf("%s emits events of type %s, so its permission must include definitions: [%s/%s]", r.workflowName, strings.Join(types, ", "), kindEvent, strings.Join(types, ", "+kindEvent+"/"))
 }
 
 // describeScope describes which resources of r's type p covers. It returns "" if p

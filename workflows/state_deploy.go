@@ -233,7 +233,7 @@ func (k *docChecker) checkResume(w *Workflow, at string, b *Body, s *State, give
 	case d == nil || of.Kind() != b.Kind():
 		k.errorAtValue(at+".resume", "nothing-to-resume", "name a state with a "+b.Kind(), "state %q does not start a %s", name, noun)
 	case d.Resume != "":
-		k.errorAtValue(at+".resume", "nothing-to-resume", "name "+d.Resume+", which starts it", "state %q does not start a %s", name, noun)
+		k.errorAtValue(at+".resume", "nothing-to-resume", "resume state "+d.Resume+" instead, which starts it", "state %q does not start a %s", name, noun)
 	case d.Strategy != "canary" && d.Strategy != "":
 		k.errorAtValue(at+".resume", "nothing-to-resume", "only a canary can be resumed", "a %s deployment either completes or is rolled back, so there is nothing to resume", d.Strategy)
 	}

@@ -157,7 +157,7 @@ func (k *docChecker) checkWaves(path string, f *ForEach) {
 			case size != "rest":
 				k.errorAtValue(at, "wrong-value", "use a number, or rest for all remaining members", "invalid wave size %q", size)
 			case i != len(f.Waves)-1:
-				k.errorAtValue(at, "wrong-value", "remove the waves after it", "rest must be the last wave")
+				k.errorAtValue(at, "wrong-value", "remove the waves after it", `the wave "rest" must come last`)
 			}
 		default:
 			k.errorAtValue(at, "wrong-value", "use a number, or rest for all remaining members", "a wave size must be an integer, got %s", describeValue(Normal(wave)))

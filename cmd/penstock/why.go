@@ -157,7 +157,7 @@ func formatRuleResult(r events.RuleReason) string {
 }
 
 // approvalRuleDescriptions explains the special conditions of an approval.
-var approvalRuleDescriptions = map[string]string{"auto": "if it passes, no approval is needed", "reject": "if it passes, rejections end the approval"}
+var approvalRuleDescriptions = map[string]string{"auto": "if it passes, no approval is needed", "reject": "if it passes, the change is rejected"}
 
 // printRule prints a rule's result, its inputs and what is missing.
 func (a *app) printRule(r events.RuleReason) {

@@ -84,9 +84,9 @@ var errorStatusDocs = map[int]string{
 	413: "The body is too large.",
 	415: "The media type of the body is not supported.",
 	422: "The request is well formed but invalid. The errors field lists the problems.",
-	429: "Too many requests. Retry after Retry-After.",
+	429: "Too many requests. Wait as long as the Retry-After header says, then retry.",
 	500: "Internal error. The server's log has the cause under the request ID.",
-	503: "The engine is busy or disconnected, and nothing was recorded. Retry after Retry-After with the same key.",
+	503: "The engine is busy or disconnected, and nothing was recorded. Wait as long as the Retry-After header says, then retry with the same idempotency key.",
 	507: "The store is full, and nothing was recorded. Reads still work. Retry when space is available.",
 }
 

@@ -30,7 +30,7 @@ func Verify(id string, stored [][]byte, lookup Lookup) events.Verification {
 			v.Problems = append(v.Problems, fmt.Sprintf("record %d: belongs to %s %s", i+1, r.Aggregate, r.ID))
 		}
 		if r.V != int64(i+1) {
-			v.Problems = append(v.Problems, fmt.Sprintf("record %d: has version %d, so records are missing or out of order", i+1, r.V))
+			v.Problems = append(v.Problems, fmt.Sprintf("record %d has version %d, so records are missing or out of order", i+1, r.V))
 		}
 		if r.Prev != head {
 			v.Problems = append(v.Problems, fmt.Sprintf("record %d: expects the previous hash %.12s but found %.12s, so one of the two records was modified", i+1, r.Prev, head))

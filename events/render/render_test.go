@@ -31,7 +31,7 @@ func TestRollback(t *testing.T) {
 		label, want string
 	}{
 		"target":  {events.RollbackPlan{Target: events.DeploymentView{Artifact: "sha256:11", Commit: "1f", Title: "shop 1", Run: "a1", At: day}}, "Roll back to", "commit 1f (sha256:11) | shop 1, run a1, 2026-03-02"},
-		"stopped": {events.RollbackPlan{}, "Current version", "none, the environment is stopped"},
+		"stopped": {events.RollbackPlan{}, "Current version", "none (the environment is stopped)"},
 		"current in progress": {events.RollbackPlan{Current: &events.DeploymentView{Artifact: "sha256:22", Run: "b2", Status: events.DeploymentInProgress}},
 			"Current version", "sha256:22, still being deployed | run b2"},
 		"named artifacts": {events.RollbackPlan{Target: events.DeploymentView{Run: "a1", Artifacts: []events.ArtifactView{{Name: "api", Artifact: "a", Commit: "1f"}, {Name: "web", Artifact: "b", Commit: "1f"}, {Name: "worker", Artifact: "c"}}}},

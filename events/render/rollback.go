@@ -43,7 +43,7 @@ func Restart(p *events.RollbackPlan) []Row {
 func currentRow(d *events.DeploymentView) Row {
 	const label = "Current version"
 	if d == nil || len(ArtifactsOf(d)) == 0 {
-		return textRow(label, "none, the environment is stopped")
+		return textRow(label, "none (the environment is stopped)")
 	}
 	row := versionRow(label, d)
 	switch d.Status {

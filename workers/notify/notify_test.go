@@ -42,7 +42,7 @@ func newFakeWebhook(t *testing.T, statuses ...int) *fakeWebhook {
 		status := statuses[min(len(h.bodies), len(statuses)-1)]
 		h.bodies = append(h.bodies, string(body))
 		if status == http.StatusFound {
-			w.Header().Set("Location", "http://169.254.169.254/latest")
+			w.Header().Set("Location", "/redirected")
 		}
 		w.WriteHeader(status)
 		fmt.Fprint(w, "echo "+r.URL.String())

@@ -64,7 +64,7 @@ func (l *Log) checkTail(ctx context.Context, stream string, last, next uint64) e
 			return fmt.Errorf("cannot confirm that the log ends at sequence %d: %v: %w", last, err, ErrUnavailable)
 		}
 		if barrier >= next {
-			return fmt.Errorf("stream %s: a replica that is behind answered: %w", stream, ErrUnavailable)
+			return fmt.Errorf("stream %s: a stale replica responded: %w", stream, ErrUnavailable)
 		}
 	}
 	return fmt.Errorf("stream %s ends at sequence %d, but sequence %d was already read: %w", stream, last, next-1, ErrLost)

@@ -76,7 +76,7 @@ func (o *Owner) full(err error) error {
 type fullError struct{ why error }
 
 func (e *fullError) Error() string {
-	return "the store is full, so nothing was stored: " + e.why.Error()
+	return "nothing was stored: " + e.why.Error()
 }
 func (e *fullError) Unwrap() error { return journal.ErrFull }
 

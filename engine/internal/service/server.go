@@ -48,7 +48,7 @@ func (s *Service) collectServerInfo(ctx context.Context) events.ServerInfo {
 func (s *Service) acceptClock(ctx context.Context, who Principal, req events.AcceptClock) (*events.ClockAccepted, error) {
 	engines, err := s.o.AcceptClock(ctx)
 	if err != nil {
-		return nil, requestErrorf(events.CodeInternal, "some engines have not accepted their clocks; try again: %v", err)
+		return nil, requestErrorf(events.CodeInternal, "could not confirm the time on every engine; try again: %v", err)
 	}
 	s.o.Log.Info("the clocks were accepted", "by", who.Name, "reason", req.Reason)
 	return &events.ClockAccepted{Engines: engines}, nil

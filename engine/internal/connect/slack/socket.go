@@ -139,7 +139,7 @@ func (s *socket) markClosing() { s.closingOnce.Do(func() { close(s.closing) }) }
 func (s *socket) handleEnvelope(ctx context.Context, e envelope) {
 	_ = s.conn.SetWriteDeadline(time.Now().Add(3 * time.Second))
 	if err := s.conn.WriteJSON(map[string]string{"envelope_id": e.ID}); err != nil {
-		s.opts.Log.Warn("cannot acknowledge Slack message; Slack may report a failure although the action is processed", "error", err)
+		s.opts.Log.Warn("cannot acknowledge Slack message; Slack may report a failure even though the action will be processed", "error", err)
 	}
 	s.handlers.Go(func() {
 		switch e.Type {

@@ -189,7 +189,7 @@ func (t *Tracer) send(ctx context.Context, spans []*trace.Span) error {
 		if req.URL.Port() == "4317" {
 			err = fmt.Errorf("%w; port 4317 is for gRPC, use 4318", err)
 		}
-		return &connect.Busy{Err: fmt.Errorf("send a trace: %w", err)}
+		return &connect.Busy{Err: fmt.Errorf("cannot send a trace: %w", err)}
 	}
 	defer resp.Body.Close()
 	said, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
