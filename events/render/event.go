@@ -258,11 +258,11 @@ func serverEvent(eventType string, h *events.Happening, _ Clock) string {
 	case events.DefinitionUnreachable:
 		return "Cannot read definitions from " + h.By + detail(h.Reason)
 	case events.StoreFrozen:
-		return "Stream " + h.By + " is rejecting writes" + detail(h.Reason)
+		return "Stream " + h.By + " is not accepting writes" + detail(h.Reason)
 	case events.StoreRecovered:
 		return "Stream " + h.By + " is accepting writes again"
 	case events.PartitionStopped:
-		return "A partition stopped" + detail(h.Reason)
+		return "Stopped " + cmp.Or(h.Reason, "a partition")
 	case events.PartitionResumed:
 		return h.By + " resumed a partition" + detail(h.Reason)
 	case events.ClockStepped:

@@ -131,12 +131,12 @@ func conditionRows(p *events.RollbackPlan) []Row {
 }
 
 func approvalsRow(p *events.RollbackPlan) Row {
-	const label = "Approvals needed"
+	const label = "Approvals"
 	switch {
 	case p.Expedited:
 		return cautionRow(label, "none: your role skips approvals and deployment windows", "Another person must review this rollback afterward.")
 	case len(p.Approvals) == 0:
-		return textRow(label, "none")
+		return textRow(label, "none needed")
 	}
 	var lines []string
 	for _, a := range p.Approvals {

@@ -3,15 +3,13 @@ package service
 import (
 	"testing"
 
-	"github.com/go-playground/validator/v10"
-
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
 // BenchmarkReadFinish parses the request that is sent once for each task.
 func BenchmarkReadFinish(b *testing.B) {
-	s := &Service{validate: validator.New(validator.WithRequiredStructEnabled())}
+	s := &Service{validate: newValidator()}
 	sent := events.FinishRequest{Task: "ksjf2jd74jf8djs73jf8", Run: "rkf83jdm48fjsk29fk3d", Worker: "build-7", Took: 12,
 		Result: events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"image": "registry.example/app@sha256:1f2e"}}}
 	body, err := sent.AppendJSON(nil)

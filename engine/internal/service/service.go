@@ -8,7 +8,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding/json"
@@ -123,7 +122,7 @@ type Service struct {
 
 // New returns a Service.
 func New(o Options) (*Service, error) {
-	s := &Service{o: o, validate: validator.New(validator.WithRequiredStructEnabled()), workers: newWorkerRegistry(), longPolls: newLongPollLimiter(), epochCalls: singleflight[*events.Epochs]{noResultCache: true}, measuresCache: newMeasuresCache()}
+	s := &Service{o: o, validate: newValidator(), workers: newWorkerRegistry(), longPolls: newLongPollLimiter(), epochCalls: singleflight[*events.Epochs]{noResultCache: true}, measuresCache: newMeasuresCache()}
 	var errs [5]error
 	s.workJS, errs[0] = jetstream.New(o.Broker.Work)
 	s.notifyJS, errs[1] = jetstream.New(o.Broker.Notify)
@@ -318,8 +317,7 @@ func (s *Service) decodeAndValidate(body []byte, req any) error {
 	err := s.validate.Struct(req)
 	var fields validator.ValidationErrors
 	if errors.As(err, &fields) {
-		f := fields[0]
-		return requestErrorf(events.CodeInvalid, "request field %s does not satisfy %q", f.Field(), f.ActualTag()+cmp.Or(prefixIfSet("=", f.Param()), ""))
+		return requestErrorf(events.CodeInvalid, "%s", describeFieldError(fields[0]))
 	}
 	return nil
 }
