@@ -158,7 +158,7 @@ func TestOlderEngine_StopsAtNewerRecords(t *testing.T) {
 			continue
 		}
 		strange[id] = true
-		if why := stopped[vp]; why == nil || !strings.Contains(why.Error(), "run the newer version") {
+		if why := stopped[vp]; why == nil || !strings.Contains(why.Error(), "upgrade Penstock") {
 			t.Errorf("partition %d, which the next version has written to: %v", vp, why)
 		}
 	}
@@ -168,12 +168,12 @@ func TestOlderEngine_StopsAtNewerRecords(t *testing.T) {
 	if len(c.owner.Stopped()) > 0 {
 		t.Errorf("the engine of the next version has stopped %v", c.owner.Stopped())
 	}
-	eventually(t, "subscribers are told of a stopped partition", func() bool {
+	eventually(t, "subscribers are notified of a stopped partition", func() bool {
 		return slices.ContainsFunc(a.publishedEvents(t), func(e string) bool {
-			return strings.Contains(e, events.PartitionStopped) && strings.Contains(e, "run the newer version")
+			return strings.Contains(e, events.PartitionStopped) && strings.Contains(e, "upgrade Penstock")
 		})
 	})
-	eventually(t, "the other engine says what is stopped", func() bool {
+	eventually(t, "the other engine reports the stopped partition", func() bool {
 		return slices.ContainsFunc(c.serverInfo(t.Context()).Engines, func(e events.EngineInfo) bool {
 			return e.Instance == a.o.Instance && len(e.Stopped) == len(stopped)
 		})
@@ -194,7 +194,7 @@ func TestOlderEngine_StopsAtNewerRecords(t *testing.T) {
 	}
 	for id := range strange {
 		for _, m := range []*testEngine{a, c} {
-			if answer := cancel(m, id); answer.Code != events.CodeStopped || !strings.Contains(answer.Reason, "run the newer version") {
+			if answer := cancel(m, id); answer.Code != events.CodeStopped || !strings.Contains(answer.Reason, "upgrade Penstock") {
 				t.Errorf("asked of a run that cannot be read, %s answers %+v", m.o.Instance, answer)
 			}
 		}
@@ -286,7 +286,7 @@ func TestApply_ConcurrentOnSeveralEngines(t *testing.T) {
 		t.Errorf("only %d of %d were taken", len(taken), each*len(members))
 	}
 	for _, m := range members {
-		eventually(t, "the same definitions are in force in "+m.o.Instance, func() bool { return m.defs.Current().Digest == members[0].defs.Current().Digest })
+		eventually(t, "the same definitions are active in "+m.o.Instance, func() bool { return m.defs.Current().Digest == members[0].defs.Current().Digest })
 		for _, name := range taken {
 			if m.defs.Current().Workflows[name] == nil {
 				t.Errorf("%s answered applied and is not in force in %s", name, m.o.Instance)

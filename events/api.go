@@ -63,7 +63,7 @@ const (
 // Error codes of an Answer.
 const (
 	CodeInvalid  = "invalid"   // the request is malformed
-	CodeNotFound = "not_found" // the run, workflow or state does not exist
+	CodeNotFound = "not_found" // an object does not exist; the result is a NotFound
 	CodeConflict = "conflict"  // the resource has finished, was already decided, or has changed since it was shown
 	CodeDenied   = "denied"    // the caller lacks permission
 	CodeFull     = "full"      // the store is full; nothing was stored
@@ -193,9 +193,16 @@ type RunView struct {
 	// are also set in responses to run.why.
 	Decisions []DecisionView `json:"decisions,omitempty"`
 	// Actions are the requests that the caller is allowed to make and that apply to
-	// the run now. They are set only in responses to run.get and run.why.
-	Actions []string   `json:"actions,omitempty"`
-	Source  *RunSource `json:"source,omitempty"` // the commit that the run is for, if known
+	// the run now: approve, reject, requestChanges, delegate, withdraw, escalate,
+	// nameAuthors, retry, breakGlass, pause, resume, cancel or review. This and the
+	// next three fields are also set in responses to run.why.
+	Actions []string `json:"actions,omitempty"`
+	// Denied has the reason for each of retry, breakGlass, pause, resume and cancel that
+	// applies to the run now but that the caller is not allowed to request.
+	Denied      map[string]string `json:"denied,omitempty"`
+	RetryFrom   []string          `json:"retryFrom,omitempty"`   // the visited states that the caller can retry from, most recent first
+	Overridable []string          `json:"overridable,omitempty"` // the environments that the run is waiting to enter and for which the caller can use an emergency override
+	Source      *RunSource        `json:"source,omitempty"`      // the commit that the run is for, if known
 }
 
 // RunSource is the commit that a run is for: the one that it built, or the one named
@@ -705,6 +712,8 @@ type OwnerNamed struct {
 type Meaning struct {
 	Text   string `json:"text"`             // description, such as "Workflow release, approve: quorum lowered from 2 × lead to 1 × lead"
 	Weaker bool   `json:"weaker,omitempty"` // whether the change allows something that was blocked before
+	Kind   string `json:"kind,omitempty"`   // kind of the document that changed; omitted if the text is not about one document
+	Name   string `json:"name,omitempty"`   // name of that document; omitted for Roles, which are merged
 }
 
 // Definition is an active definition document.
@@ -796,7 +805,7 @@ type EngineInfo struct {
 	Leaving    bool      `json:"leaving,omitempty"`    // whether it is shutting down and handing over its work
 	// Stopped are the partitions that are stopped until an administrator resumes them.
 	Stopped []StoppedPartition `json:"stopped,omitempty"`
-	Clock   string             `json:"clock,omitempty"` // why its timers are suspended; omitted if they are not
+	Clock   string             `json:"clock,omitempty"` // why its timers are paused; omitted if they are not
 	// Differ lists the partitions in which a replayed decision gives a different result.
 	// They continue to work.
 	Differ []StoppedPartition `json:"differ,omitempty"`

@@ -97,13 +97,13 @@ func TestCanary_RollsBackBadVersionAndReportsImpact(t *testing.T) {
 			}
 		}()
 	}
-	reached := regexp.MustCompile(`it had answered \d+ requests, [1-9]\d* of them with an error`)
+	reached := regexp.MustCompile(`served \d+ requests, ([1-9]\d* of them with an error|of which [1-9]\d* failed)`)
 	for mode, why := range map[string]string{"flaky": "metric errors", "mortal": "exit status 7"} {
 		if out := release(mode); !strings.Contains(out, why) || !reached.MatchString(out) {
 			t.Errorf("a %s version:\n%s", mode, out)
 		}
 	}
-	if out := release("better"); !strings.Contains(out, "succeeded") {
+	if out := release("better"); !strings.Contains(out, "Run succeeded") {
 		t.Errorf("a good version after the bad ones:\n%s", out)
 	}
 }

@@ -73,7 +73,7 @@ func (c *Catalog) Explain(q Question) Access {
 	if e := c.emergencyAccessForRead(q); e != nil {
 		at, what := e.Origin.Place("spec.rollback"), "roll back"
 		if e.allowsBreakGlass(q.Roles) {
-			at, what = e.Origin.Place("spec.breakGlass"), "use break-glass access to"
+			at, what = e.Origin.Place("spec.breakGlass"), "use an emergency override for"
 		}
 		return Access{Allowed: true, Why: fmt.Sprintf("%s:%d lets %s %s %s, which includes reading the run", at.File, at.Line, q.Who, what, e.Metadata.Name)}
 	}
@@ -204,7 +204,7 @@ func (c *Catalog) describeUnclaimedPools(r Resource) string {
 // describeUnlistedEvents explains that a workflow emits event types that a
 // permission does not list.
 func describeUnlistedEvents(r Resource, types []string) string {
-	return fmt.Sprintf("%s emits events of type %s, which requires definitions: [%s/%s]", r.workflowName, strings.Join(types, ", "), kindEvent, strings.Join(types, ", "+kindEvent+"/"))
+	return fmt.Sprintf("%s emits events of type %s, so its permission must include definitions: [%s/%s]", r.workflowName, strings.Join(types, ", "), kindEvent, strings.Join(types, ", "+kindEvent+"/"))
 }
 
 // describeScope describes which resources of r's type p covers. It returns "" if p

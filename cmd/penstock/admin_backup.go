@@ -8,11 +8,11 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/penstock-cd/penstock/engine"
+	"github.com/penstock-cd/penstock/events/atomicfile"
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
@@ -45,26 +45,23 @@ func (a *app) runBackup(cmd *cobra.Command, o engine.Options, path string) error
 	} else if err == nil {
 		return usagef("%s already exists", path).withHint("backups never overwrite a file; specify another file or a directory")
 	}
-	tmp, err := os.CreateTemp(filepath.Dir(path), ".penstock-backup-*")
+	var m *engine.BackupManifest
+	err := atomicfile.Write(path, 0o600, func(f *os.File) (err error) {
+		if err := a.writeBackup(cmd, o, f); err != nil {
+			return err
+		}
+		if _, err := f.Seek(0, io.SeekStart); err != nil {
+			return err
+		}
+		if m, err = engine.VerifyBackup(f); err != nil {
+			return err
+		}
+		if _, err := os.Lstat(path); err == nil {
+			return fmt.Errorf("%s was created while the backup was running; specify another file", path)
+		}
+		return nil
+	})
 	if err != nil {
-		return err
-	}
-	defer os.Remove(tmp.Name())
-	defer tmp.Close()
-	if err := a.writeBackup(cmd, o, tmp); err != nil {
-		return err
-	}
-	if err := tmp.Sync(); err != nil {
-		return err
-	}
-	if _, err := tmp.Seek(0, io.SeekStart); err != nil {
-		return err
-	}
-	m, err := engine.VerifyBackup(tmp)
-	if err != nil {
-		return err
-	}
-	if err := os.Rename(tmp.Name(), path); err != nil {
 		return err
 	}
 	return a.printBackup(m, path)
@@ -151,7 +148,7 @@ new-epoch). A failed restore removes what it created and can be retried.`,
 			if workers, needed := engine.NeedTaskKey(o.Dir); needed && o.External == "" && o.Creds == "" && o.Context == "" {
 				a.printNote("the backup contains no keys: copy the old server's task-key.pem to %s before the first start, or these workers will reject their tasks until they get new credentials: %s", o.Dir, strings.Join(workers, ", "))
 			}
-			a.printNote("credentials were restored as of %s: check penstock auth list and revoke those of users who have left since", formatTime(m.Began))
+			a.printNote("credentials were restored as of %s: check penstock auth list and revoke those of users who have left since", a.formatTime(m.Began))
 			a.printNote("all runs are stopped: start the server, check what is deployed, then run penstock admin new-epoch --all --reason TEXT")
 			return nil
 		},
@@ -173,6 +170,6 @@ func (a *app) printBackup(m *engine.BackupManifest, path string) error {
 		t.addRow(s.Name, fmt.Sprint(contents.Messages), fmt.Sprint(contents.LastSeq), fmt.Sprint(s.Bytes))
 	}
 	t.print(a.stdout, "")
-	printFields(a.stdout, "", "Backup", path, "Created", m.Began.Format(time.RFC3339), "Version", m.Version)
+	printFields(a.stdout, "", "Backup", path, "Created", a.formatTime(m.Began), "Version", m.Version)
 	return nil
 }

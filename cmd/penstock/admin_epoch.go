@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 func (a *app) adminEpochCommand() *cobra.Command {
@@ -79,7 +79,7 @@ func (a *app) runNewEpoch(ctx context.Context, q events.NewEpoch, reason string,
 	}
 	if !yes {
 		printEpochs(a.stderr, stopped)
-		if err := a.confirm(ctx, "resume "+formatCount(len(stopped.Epochs), "partition")+" with the remaining data", "nothing was changed"); err != nil {
+		if err := a.confirm(ctx, "resume "+render.Count(len(stopped.Epochs), "partition")+" with the remaining data", "nothing was changed"); err != nil {
 			return err
 		}
 	}
@@ -114,11 +114,12 @@ func printEpochs(w io.Writer, list events.Epochs) {
 		if len(e.Lost)+len(e.Problems) == 0 {
 			continue
 		}
+		verb := "is"
 		if e.Resumed {
-			fmt.Fprintf(w, "partition %d was stopped: %s\n", e.Partition, oneLine(strings.TrimPrefix(e.Stopped, fmt.Sprintf("partition %d: ", e.Partition))))
-		} else {
-			fmt.Fprintln(w, oneLine(events.StoppedLines([]events.StoppedPartition{{Partition: e.Partition, Reason: e.Stopped}})[0]))
+			verb = "was"
 		}
+		cause := events.StoppedPartition{Partition: e.Partition, Reason: e.Stopped}.Cause()
+		fmt.Fprintf(w, "partition %d %s stopped: %s\n", e.Partition, verb, oneLine(cause))
 		for _, line := range e.Lost {
 			fmt.Fprintf(w, "  lost   %s\n", oneLine(line))
 		}

@@ -49,13 +49,14 @@ func TestScripts(t *testing.T) {
 		t.Fatal(err)
 	}
 	testscript.Run(t, testscript.Params{
-		Dir:           scripts,
-		UpdateScripts: os.Getenv("UPDATE") != "",
+		Dir:             scripts,
+		UpdateScripts:   os.Getenv("UPDATE") != "",
+		ContinueOnError: os.Getenv("UPDATE") != "",
 		Setup: func(env *testscript.Env) error {
 			home := filepath.Join(env.WorkDir, "home")
 			for name, value := range map[string]string{
 				"HOME": home, "XDG_STATE_HOME": filepath.Join(home, "state"), "XDG_CONFIG_HOME": filepath.Join(home, "config"),
-				"USER": "ana", "GIT_CONFIG_NOSYSTEM": "1", "GITHUB_ACTIONS": "", "NO_COLOR": "", "NATS_URL": "",
+				"USER": "ana", "TZ": "UTC", "GIT_CONFIG_NOSYSTEM": "1", "GITHUB_ACTIONS": "", "NO_COLOR": "", "NATS_URL": "",
 				"PENSTOCK_CREDENTIAL": "", "PENSTOCK_DATA": "", "DOCKER_HOST": "unix://" + filepath.Join(home, "docker.sock"),
 			} {
 				env.Setenv(name, value)

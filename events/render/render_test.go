@@ -31,7 +31,7 @@ func TestRollback(t *testing.T) {
 		label, want string
 	}{
 		"target":  {events.RollbackPlan{Target: events.DeploymentView{Artifact: "sha256:11", Commit: "1f", Title: "shop 1", Run: "a1", At: day}}, "Roll back to", "commit 1f (sha256:11) | shop 1, run a1, 2026-03-02"},
-		"stopped": {events.RollbackPlan{}, "Current version", "none, the environment is stopped"},
+		"stopped": {events.RollbackPlan{}, "Current version", "none (the environment is stopped)"},
 		"current in progress": {events.RollbackPlan{Current: &events.DeploymentView{Artifact: "sha256:22", Run: "b2", Status: events.DeploymentInProgress}},
 			"Current version", "sha256:22, still being deployed | run b2"},
 		"named artifacts": {events.RollbackPlan{Target: events.DeploymentView{Run: "a1", Artifacts: []events.ArtifactView{{Name: "api", Artifact: "a", Commit: "1f"}, {Name: "web", Artifact: "b", Commit: "1f"}, {Name: "worker", Artifact: "c"}}}},
@@ -43,10 +43,10 @@ func TestRollback(t *testing.T) {
 		"some commits listed":          {events.RollbackPlan{CommitsRemoved: new(3), Commits: commits}, "Commits removed", "3 | 222222222222 raise prices (ana) | and 2 more"},
 		"commits without a count":      {events.RollbackPlan{Commits: commits}, "Commits removed", "at least 1 | 222222222222 raise prices (ana)"},
 		"tasks":                        {events.RollbackPlan{Tasks: []events.EnvironmentTask{{Run: "b2", State: "migrate", Kind: "sql", At: day}}}, "Tasks not undone", "migrate (sql), run b2, 2026-03-02"},
-		"no approvals":                 {events.RollbackPlan{}, "Approvals needed", "none"},
+		"no approvals":                 {events.RollbackPlan{}, "Approvals", "none needed"},
 		"approvals": {events.RollbackPlan{Approvals: []events.PlannedApproval{{Missing: []string{"1 more lead"}, Can: []string{"li", "marta"}}, {Missing: []string{"1 more dba"}}}},
-			"Approvals needed", "1 more lead | li and marta can approve | 1 more dba | nobody can approve it now"},
-		"expedited": {events.RollbackPlan{Expedited: true}, "Approvals needed", "none: your role skips approvals and deployment windows | Another person must review this rollback afterward."},
+			"Approvals", "1 more lead | li and marta can approve | 1 more dba | nobody can approve it now"},
+		"expedited": {events.RollbackPlan{Expedited: true}, "Approvals", "none: your role skips approvals and deployment windows | Another person must review this rollback afterward."},
 		"canary":    {events.RollbackPlan{Cancels: "c3"}, "Cancels", "the canary in progress, run c3"},
 		"secrets":   {events.RollbackPlan{Secrets: []string{"key", "token"}}, "Secret inputs", "key, token"},
 		"blockers":  {events.RollbackPlan{Blockers: []string{"One.", "Two."}}, "Blocked", "One. | Two."},

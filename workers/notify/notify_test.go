@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/notify"
@@ -42,7 +43,7 @@ func newFakeWebhook(t *testing.T, statuses ...int) *fakeWebhook {
 		status := statuses[min(len(h.bodies), len(statuses)-1)]
 		h.bodies = append(h.bodies, string(body))
 		if status == http.StatusFound {
-			w.Header().Set("Location", "http://169.254.169.254/latest")
+			w.Header().Set("Location", "/redirected")
 		}
 		w.WriteHeader(status)
 		fmt.Fprint(w, "echo "+r.URL.String())

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/compare"
 	"github.com/penstock-cd/penstock/workflows/parse"
@@ -211,13 +212,13 @@ func (s *Store) describeOwnerChange(source string, docs []parse.Document, before
 		}
 	}
 	for _, c := range compare.Catalogs(before, after) {
-		if strings.HasPrefix(c.Text, "permission ") {
+		if c.Permission {
 			lines = append(lines, c.String())
 		}
 	}
 	if (s.Owner() == "") != (source == "") {
 		for _, p := range after.WideLines() {
-			lines = append(lines, fmt.Sprintf(reach, lineOf(after, p), strings.Join(p.Beyond(), " and ")))
+			lines = append(lines, fmt.Sprintf(reach, lineOf(after, p), render.And(p.Beyond())))
 		}
 	}
 	return append(lines, s.describeLostAccess(source, after)...)

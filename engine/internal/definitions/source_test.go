@@ -78,7 +78,7 @@ func TestPrune_SkippedWhileSourceIsPartlyUnreadable(t *testing.T) {
 	half := parse.File{Name: "one.yaml", Content: workflowFile("one", "notify").Content[:70]}
 	for name, files := range map[string][]parse.File{
 		"a file that is cut off": {half, workflowFile("two", "notify")},
-		"a file that is no YAML": {{Name: "x.yaml", Content: []byte("\t}")}, workflowFile("two", "notify")},
+		"invalid YAML":           {{Name: "x.yaml", Content: []byte("\t}")}, workflowFile("two", "notify")},
 		"a file too large":       {{Name: "x.yaml", Content: make([]byte, parse.MaxFile+1)}, workflowFile("two", "notify")},
 		"nothing":                nil,
 	} {
@@ -164,7 +164,7 @@ spec:
 `)
 	applyFromSource(t, s, "folder:/a", roles("manager: {users: [marta]}"))
 	applyFromSource(t, s, "folder:/b", asks)
-	for held, problem := range map[string]string{"manager: {}": "nobody who may approve has it", "boss: {users: [marta]}": "there is no role manager"} {
+	for held, problem := range map[string]string{"manager: {}": "no eligible user has that role", "boss: {users: [marta]}": `role "manager" not found`} {
 		applied := applyFromSource(t, s, "folder:/a", roles(held), workflowFile("one", "notify"))
 		if !strings.Contains(describeOutcomes(applied), "acme changed") || !strings.Contains(applied.Text, problem) {
 			t.Errorf("%s: %s, told %q", held, describeOutcomes(applied), applied.Text)
@@ -216,10 +216,10 @@ func TestApply_FirstSourceWins(t *testing.T) {
 	applyFromSource(t, s, "folder:/a", workflowFile("one", "notify"))
 	applied := applyFromSource(t, s, "folder:/b", workflowFile("one", "notify"), workflowFile("two", "notify"))
 	assertEqual(t, "the change", describeOutcomes(applied), "one refused, two created")
-	if !strings.Contains(applied.Text, "Workflow one is already defined at one.yaml:1:1 of folder:/a") {
+	if !strings.Contains(applied.Text, "Workflow one is already defined at one.yaml:1:1 in folder:/a") {
 		t.Errorf("told %q", applied.Text)
 	}
-	if applied := apply(t, s, workflowFile("one", "notify")); !strings.Contains(applied.Text, "of folder:/a") {
+	if applied := apply(t, s, workflowFile("one", "notify")); !strings.Contains(applied.Text, "in folder:/a") {
 		t.Errorf("who applies it is told %q", applied.Text)
 	}
 	applyFromSource(t, s, "folder:/a", workflowFile("other", "notify"))

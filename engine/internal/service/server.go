@@ -31,6 +31,11 @@ const undeliveredReportAge = 7 * 24 * time.Hour
 
 func (s *Service) collectServerInfo(ctx context.Context) events.ServerInfo {
 	info := s.o.Info(ctx)
+	for _, e := range info.Engines {
+		for i, p := range e.Stopped {
+			e.Stopped[i].Reason = p.Cause()
+		}
+	}
 	info.Runs, info.Waiting = s.o.Index.Counts()
 	info.Untold = s.o.Index.Untold(time.UnixMilli(s.o.Owner.Now()).Add(-undeliveredReportAge))
 	info.Workers, info.Installation = s.workers.liveWorkers(), s.o.Definitions.Installation()
@@ -38,12 +43,12 @@ func (s *Service) collectServerInfo(ctx context.Context) events.ServerInfo {
 	return info
 }
 
-// acceptClock resumes the timers that engines suspended because they could not trust
+// acceptClock resumes the timers that engines paused because they could not trust
 // their clocks.
 func (s *Service) acceptClock(ctx context.Context, who Principal, req events.AcceptClock) (*events.ClockAccepted, error) {
 	engines, err := s.o.AcceptClock(ctx)
 	if err != nil {
-		return nil, requestErrorf(events.CodeInternal, "some engines have not accepted their clocks; try again: %v", err)
+		return nil, requestErrorf(events.CodeInternal, "could not confirm the time on every engine; try again: %v", err)
 	}
 	s.o.Log.Info("the clocks were accepted", "by", who.Name, "reason", req.Reason)
 	return &events.ClockAccepted{Engines: engines}, nil
