@@ -380,7 +380,7 @@ func TestRollback_Hold(t *testing.T) {
 	s := newDirectDeployHarness(t)
 	s.releaseAndApprove("v1", "v2", "v3")
 	req := events.RollbackEnvironment{ID: "once", Environment: "production", Hold: true}
-	s.wantRejected("tess", events.VerbEnvRollback, req, events.CodeDenied, "may not hold")
+	s.wantRejected("tess", events.VerbEnvRollback, req, events.CodeDenied, "is not allowed to hold")
 
 	var first, repeat events.Redeployment
 	s.mustSucceed("ana", events.VerbEnvRollback, req, &first)

@@ -86,6 +86,16 @@ func hasApplyDenial(response []byte) bool {
 		slices.ContainsFunc(slices.Concat(body.Problems, body.Applied.Problems), func(p workflows.Problem) bool { return p.Code == "may-not-bring" })
 }
 
+// nextReportPage returns the cursor of the next page if a page of a report does not
+// contain want. A busy server ends a page early, even if it is empty.
+func nextReportPage(page []byte, want string) uint64 {
+	var report events.Report
+	if bytes.Contains(page, []byte(want)) || json.Unmarshal(page, &report) != nil {
+		return 0
+	}
+	return report.Next
+}
+
 // allowedOnBus sends a request on the bus and reports whether it was allowed.
 func (p *testCaller) allowedOnBus(verb, ask, shows string) bool {
 	ctx, cancel := context.WithTimeout(p.t.Context(), 30*time.Second)
@@ -96,6 +106,10 @@ func (p *testCaller) allowedOnBus(verb, ask, shows string) bool {
 	}
 	if err != nil {
 		p.t.Errorf("%s: %v", ask, err)
+	}
+	if next := nextReportPage(a.Result, shows); verb == events.VerbAuditReport && next > 0 {
+		first, _, _ := strings.Cut(strings.TrimSuffix(ask, "}"), `,"after":`)
+		return p.allowedOnBus(verb, fmt.Sprintf(`%s,"after":%d}`, first, next), shows)
 	}
 	return bytes.Contains(a.Result, []byte(shows)) && !hasApplyDenial(a.Result)
 }
@@ -137,6 +151,10 @@ func (p *testCaller) allowedOverHTTP(route, body, shows string) bool {
 	all, err := io.ReadAll(resp.Body)
 	if err != nil {
 		p.t.Error(err)
+	}
+	if next := nextReportPage(all, shows); r.URL.Path == "/v1/audit/report" && next > 0 {
+		first, _, _ := strings.Cut(route, "&after=")
+		return p.allowedOverHTTP(fmt.Sprintf("%s&after=%d", first, next), body, shows)
 	}
 	return bytes.Contains(all, []byte(shows)) && !hasApplyDenial(all)
 }

@@ -135,8 +135,7 @@ var readRequests = []apiRequest{
 	{"audit.log", `{}`, "GET /v1/audit/log", "", "", "", "", requiresAction("run.read")},
 	{"audit.export", `{"run":"none"}`, "", "", "", "", "", requiresAction("run.read")},
 	{"audit.verify", `{"partition":7}`, "", "", "", "", "", requiresAction("run.read")},
-	// Without waitMs, a busy server ends the first page before it has found a change.
-	{"audit.report", `{"environment":"payroll-production","to":"BUILT","waitMs":20000}`, "GET /v1/audit/report?environment=payroll-production&to=BUILT&waitMs=20000", "", "payroll", "", `"workflow":"payroll"`, canReadRun},
+	{"audit.report", `{"environment":"payroll-production","to":"BUILT"}`, "GET /v1/audit/report?environment=payroll-production&to=BUILT", "", "payroll", "", `"workflow":"payroll"`, canReadRun},
 	{"", "", "GET /metrics", "", "", "", "penstock_ready", func(*testCaller, resource) bool { return true }},
 }
 

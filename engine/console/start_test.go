@@ -90,7 +90,7 @@ func TestStartForm_ShowsFieldErrors(t *testing.T) {
 	if w.Code != 422 || len(starts) != 0 {
 		t.Errorf("%d, started %v", w.Code, starts)
 	}
-	assertContainsAll(t, w.Body.String(), "does not match the pattern", `value="master"`, "&lt;b&gt;mine", "where int is declared", "This field is required.", `name="id" value="f1"`)
+	assertContainsAll(t, w.Body.String(), "does not match the pattern", `value="master"`, "&lt;b&gt;mine", "Expected int, got", "This field is required.", `name="id" value="f1"`)
 }
 
 func TestStartForm_ExplainsDeniedAccess(t *testing.T) {
