@@ -12,7 +12,7 @@ import (
 )
 
 // reportIngressLoss notifies subscribers that incoming events may have been lost
-// with their stream. It does not block.
+// because their stream was recreated, restored or truncated. It does not block.
 func (e *Engine) reportIngressLoss(recorded, last uint64) {
 	e.owner.Tell("/penstock/events", events.EventRefused, time.UnixMilli(e.peers.Now()).UTC(), events.Happening{Reasons: []string{fmt.Sprintf(
 		"the stream of incoming events was recreated, restored from a backup or truncated: it ends at sequence %d, but events up to %d were already recorded; send the lost events again", last, recorded)}})

@@ -15,8 +15,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Artifacts that a rollback could restore are kept: for each environment, the most
-// recent successful ones and all that succeeded within the retention period.
+// Retention of artifacts for rollbacks. Each environment keeps its most recent
+// successful artifacts, and all that succeeded within the retention period.
 const (
 	rollbackKeepCount = 10
 	rollbackRetention = 30 * 24 * time.Hour
@@ -52,7 +52,7 @@ func (e *Engine) neededArtifacts(ctx context.Context) (map[string]bool, error) {
 			if h.Busy || h.Old {
 				add(entry.Data)
 			}
-		case record.Page, record.Marks: // references from these do not keep an artifact alive
+		case record.Page, record.Marks: // old history and bad-artifact marks do not prevent an artifact's deletion
 		default:
 			add(entry.Data)
 		}

@@ -52,7 +52,7 @@ spec:
 	needs("one run has ended", map[string]bool{"a": true, "b": false, "d": true})
 
 	state := `{"name":"production","t":1,"deployed":{"run":"x","artifact":"` + digest("e") + `"},"succeeded":[`
-	for i, c := range "0123456789f" { // newest first; the last one is too old
+	for i, c := range "0123456789f" { // successful artifacts, newest first; the last one exceeds the retention limits
 		state += strings.Repeat(",", min(i, 1)) + `{"artifact":"` + digest(string(c)) + `","run":"r` + string(c) + `","t":1}`
 	}
 	needed, runs := map[string]bool{}, map[string]bool{}

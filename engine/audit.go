@@ -49,8 +49,9 @@ func (e *Engine) setReplayMismatch(partitionID int, problems []string) {
 	e.replayMismatches.Store(partitionID, problems[0])
 }
 
-// repairCheckpoints replaces unreadable checkpoints with ones that stop their
-// partitions, so that they stay stopped after the damage is no longer visible.
+// repairCheckpoints replaces each unreadable checkpoint with one that marks its
+// partition as stopped. The partition then stays stopped even after the damaged data
+// is gone.
 func (e *Engine) repairCheckpoints(ctx context.Context) error {
 	log, ours := e.log.(*journal.Log)
 	if !ours || !e.isStandalone() {

@@ -65,7 +65,7 @@ func auditBackup(ctx context.Context, b *broker.Broker, o Options) error {
 	log := cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	notes := audit.NewNotes(audit.Open(js), by, log)
 	err = notes.Add(ctx, audit.Note{At: time.Now().UnixMilli(), By: by, Via: "nats", Verb: events.VerbBackup, Status: events.StatusApplied})
-	flushAuditNotes(ctx, notes, log) // a full store can still be backed up
+	flushAuditNotes(ctx, notes, log) // only logs errors, so that a full store can still be backed up
 	return err
 }
 
@@ -150,9 +150,10 @@ func NeedTaskKey(dir string) (workers []string, needed bool) {
 	return workers, len(workers) > 0
 }
 
-// checkRestoreDir rejects a data directory that an engine has used, and returns its
-// entries. It allows the remains of an interrupted restore, which backup.Read
-// inspects, and the task signing key, which may be put back first.
+// checkRestoreDir returns the entries of a data directory, or an error if an engine
+// has used the directory. It allows the files of an interrupted restore, which
+// backup.Read inspects, and the task signing key, which an operator may restore
+// first.
 func checkRestoreDir(dir string) (entries []string, err error) {
 	list, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -33,7 +33,8 @@ func BenchProcess(ctx context.Context, role, options string, in io.Reader, out i
 	return bench.Serve(ctx, startForBench, role, options, in, out)
 }
 
-// startForBench is a bench.Start.
+// startForBench starts an in-process engine for a benchmark. It implements
+// bench.Start.
 func startForBench(ctx context.Context, s bench.Setup) (*bench.Engine, error) {
 	o := Options{Dir: s.Dir, External: s.External, HTTP: "none", Sync: s.Sync, Workflows: []string{s.Workflows}, Log: s.Log}
 	if s.External == "" {

@@ -104,7 +104,8 @@ func TestNewEpoch_ResumesPartitionOnAnotherEngine(t *testing.T) {
 }
 
 // An engine that starts with a wrong clock fires no timer early and reports the
-// problem itself. Its records are not ahead of those of other engines.
+// problem itself. The timestamps of its records are not ahead of those that other
+// engines write.
 func TestClockSkew_SuspendsTimersOnSkewedEngine(t *testing.T) {
 	t.Parallel()
 	external := startExternalNATS(t)

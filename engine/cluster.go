@@ -63,8 +63,9 @@ func (e *Engine) initCluster(ctx context.Context) error {
 }
 
 // startLogFollower prepares the initial load of the index. If other engines are
-// running, it loads now, so that their handover does not wait for it. Otherwise the
-// load happens when partitions are acquired, which reads them anyway.
+// running, it loads the index now, so that the load does not delay the handover of
+// their partitions. Otherwise the index is loaded while this engine acquires the
+// partitions, which requires reading them anyway.
 func (e *Engine) startLogFollower(ctx context.Context, r cluster.Registry) error {
 	if err := e.logFollower.markStart(ctx); err != nil {
 		return err
@@ -389,7 +390,7 @@ func (e *Engine) sourcesStatus(ctx context.Context) []events.DefinitionSource {
 		}
 	}
 	if err != nil {
-		e.o.Log.Debug("the status of the sources of definitions is unknown", "error", err) // their engine has just left, which is reported elsewhere
+		e.o.Log.Debug("the status of the sources of definitions is unknown", "error", err) // the engine that watched them has just left, which is reported elsewhere
 	}
 	return status
 }

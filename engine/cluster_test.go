@@ -94,7 +94,7 @@ func startEngineAsync(t *testing.T, external, name string, prepare ...func(*Engi
 	m := &testEngine{Engine: e, runErr: make(chan error, 1)}
 	var ctx context.Context
 	ctx, m.stop = context.WithCancel(context.Background())
-	over := make(chan struct{}) // closed once its directory can be removed
+	over := make(chan struct{}) // closed when the engine has stopped
 	go func() { defer close(over); m.runErr <- e.Run(ctx) }()
 	t.Cleanup(func() { m.stop(); <-over })
 	return m
@@ -190,7 +190,8 @@ func (a failOnWarnHandler) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// The first engine creates the shared state, and here all of them race to be first.
+// The first engine to start creates the shared state. Engines that start at the same
+// time race to create it, and all must succeed.
 func TestEngines_StartConcurrently(t *testing.T) {
 	t.Parallel()
 	external, folder := startExternalNATS(t), t.TempDir()
@@ -241,7 +242,7 @@ func TestEngines_SharePartitionsAndFailOver(t *testing.T) {
 		other.mustRequest(t, events.VerbGet, events.GetRun{Run: r.ID}, &r)
 		runs = append(runs, r.ID)
 	}
-	// Kill b: its partitions move to a, and nothing is lost.
+	// Kill engine b. Engine a must take over its partitions without losing data.
 	for _, c := range []*nats.Conn{b.broker.Engine, b.broker.Work, b.broker.Notify, b.broker.Ext} {
 		c.Close()
 	}
@@ -256,7 +257,7 @@ func TestEngines_SharePartitionsAndFailOver(t *testing.T) {
 			t.Errorf("run %s is %s", id, r.Status)
 		}
 	}
-	// Start c and stop a, which hands over its partitions.
+	// Start engine c and stop engine a, which must hand over its partitions.
 	c := startEngineAndWait(t, external, "c")
 	awaitPartitionsShared(t, a, c)
 	a.stop()

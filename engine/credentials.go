@@ -103,14 +103,14 @@ func (e *Engine) usesExternalNATS() bool { return e.o.usesExternalNATS() }
 func (o Options) usesExternalNATS() bool { return o.External != "" || o.Creds != "" || o.Context != "" }
 
 func (e *Engine) writeCredential(file, kind, name string) error {
-	if e.usesExternalNATS() && !e.broker.Revoked(name).IsZero() { // revoked by an administrator, who has another credential
+	if e.usesExternalNATS() && !e.broker.Revoked(name).IsZero() { // do not recreate a credential that an administrator has revoked
 		return nil
 	}
 	path := filepath.Join(e.o.Dir, file)
 	known := slices.ContainsFunc(e.broker.ListPrincipals(), func(p events.Principal) bool { return p.Kind == kind && p.Name == name })
 	c, err := bus.ReadCredential(path)
 	lost := err != nil || c.Name != name
-	if known && lost && !e.usesExternalNATS() { // no file holds its secret anymore
+	if known && lost && !e.usesExternalNATS() { // the credential file is lost, so replace the principal
 		if err := e.broker.RevokePrincipal(kind, name); err != nil {
 			return err
 		}
@@ -129,7 +129,7 @@ func (e *Engine) writeCredential(file, kind, name string) error {
 	case lost: // another engine of the installation may have its secret
 		e.o.Log.Info("this engine has no administrator credential: copy "+file+" from the data directory of the engine that created it, or create one there with penstock auth admin add", "file", path)
 		return nil
-	case !e.usesExternalNATS() && !e.broker.Works(c.Token): // for example, it is newer than the restored backup
+	case !e.usesExternalNATS() && !e.broker.Works(c.Token): // the token is invalid, for example after an older backup was restored
 		renewed, err := e.broker.RenewPrincipal(events.RenewPrincipal{Kind: kind, Name: name})
 		if err != nil {
 			return err

@@ -239,7 +239,7 @@ func (s *deployHarness) buildResult(task *events.Task) events.Result {
 		Facts:   map[string]any{"commit": commit, "branch": "main", "tag": "", "authors": []string{"dev@shop.example"}, events.FactAncestry: ancestry}}
 }
 
-// qualifyVersion adds the repository shop to a version that names none.
+// qualifyVersion adds the prefix "shop/" to a version that has no repository.
 func qualifyVersion(version string) string {
 	if strings.Contains(version, "/") {
 		return version
@@ -394,7 +394,8 @@ func (s *deployHarness) history(environment string, all bool) []events.Deploymen
 	return h.Deployments
 }
 
-// wantDeployed checks what an environment's target was told to do, such as "v1 v2@10 undo:v1".
+// wantDeployed checks the sequence of deploy tasks that an environment's target
+// executed, written as in "v1 v2@10 undo:v1".
 func (s *deployHarness) wantDeployed(environment, want string) {
 	s.t.Helper()
 	var got []string
@@ -430,7 +431,8 @@ func (s *deployHarness) wantHistory(environment, want string) {
 	}
 }
 
-// wantRun checks a run's outcome, "" while it is active, and that why contains some text.
+// wantRun checks that a run has the given outcome ("" for an active run) and that
+// the explanation of its status contains text.
 func (s *deployHarness) wantRun(id, outcome, text string) {
 	s.t.Helper()
 	why := s.explainRun(id)

@@ -159,17 +159,17 @@ type Engine struct {
 	sourcesLoaded     chan struct{} // closed after the first attempt to load definitions
 	sourcesLoadedOnce sync.Once
 	ownsSchedules     atomic.Bool   // this engine runs the schedules job
-	connectionFailure atomic.Value  // string: which connection has been failing for long, and why
+	connectionFailure atomic.Value  // string that describes a persistently failing connection
 	replayMismatches  sync.Map      // partition ID → a non-fatal problem that verification found
 	resyncSchedules   chan struct{} // signals that the schedules must be synced again
-	channelsChanged   chan struct{} // signals that definitions changed, and with them perhaps the channels' subscriptions
+	channelsChanged   chan struct{} // signals that channel subscriptions may have changed
 
 	createdConsumers      sync.Map       // task kinds whose consumer was created since startup
 	taskRelay, eventRelay *journal.Relay // publishers of tasks and outgoing events
 	counters              *eventCounters
 	waitStats             waitStats
 
-	onEntry func(partition.Entry) // for Bench; may be nil
+	onEntry func(partition.Entry) // called with each stored entry, for benchmarks; may be nil
 
 	// Clock overrides for tests; nil means the system clock.
 	wallClock      func() time.Time
@@ -179,9 +179,9 @@ type Engine struct {
 	wrapJournal func(journal.Journal) journal.Journal
 }
 
-// defaultHeartbeat is how often workers report by default. A worker continues for
-// 10s after its last acknowledged report, and other engines need 6 to 7s to take
-// over from a dead one, so the last acknowledgment must be recent.
+// defaultHeartbeat is the default interval between worker heartbeats. A worker keeps
+// running its tasks for 10s after its last acknowledged heartbeat, and engine
+// failover takes 6 to 7s, so the interval must fit within the difference.
 const defaultHeartbeat = 2 * time.Second
 
 // New validates the options and returns an Engine. It starts nothing.
@@ -511,7 +511,7 @@ func (e *Engine) serve(parent context.Context) error {
 }
 
 // ErrFrozen is returned by Run when a stream of the embedded server stops accepting
-// writes. After a restart, the engine accepts whatever it can.
+// writes. Restarting the engine recovers the stream once the disk is writable again.
 var ErrFrozen = broker.ErrFrozen
 
 // reportFrozenStream logs and publishes that a stream has stopped or resumed

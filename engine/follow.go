@@ -52,8 +52,8 @@ func (f *logFollower) markStart(ctx context.Context) (err error) {
 }
 
 // isLoading reports whether the index still lacks the initial state of some
-// partitions. Until it has all of it, any reader of records must feed them to the
-// index.
+// partitions. While it does, code that reads a partition's records must also add
+// them to the index.
 func (f *logFollower) isLoading() bool {
 	select {
 	case <-f.loaded:
@@ -63,9 +63,9 @@ func (f *logFollower) isLoading() bool {
 	}
 }
 
-// loadInitial indexes the initial state of all unloaded partitions. The partitions
-// in except are left to take, which reads and indexes them itself, so that a large
-// log is read only once. take may be nil.
+// loadInitial indexes the initial state of all unloaded partitions. It skips the
+// partitions in except and calls take, which reads and indexes those itself, so that
+// a large log is read only once. take may be nil.
 func (f *logFollower) loadInitial(ctx context.Context, except []int, take func() error) error {
 	select {
 	case f.loadLock <- struct{}{}:
@@ -159,7 +159,7 @@ func (f *logFollower) indexEntry(e journal.Entry) {
 		return
 	}
 	entry, err := partition.EntryOf(e)
-	if err != nil { // its partition is stopped and reports why, or a newer version owns it
+	if err != nil { // skip the record: its partition is stopped, or a newer engine owns the partition
 		if time.Since(f.lastDecodeErrorAt) < decodeErrorLogInterval {
 			return
 		}

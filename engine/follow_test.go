@@ -15,8 +15,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// The newest message in the log may not be a record, and some such messages, like
-// probes, never reach a reader.
+// The newest message in the log may be something other than a record, such as a
+// write probe that readers never receive. The follower must not wait for it.
 func TestLogFollower_LastSequenceIgnoresNonRecords(t *testing.T) {
 	log := memory.New().Open()
 	defer log.Close(t.Context())
@@ -77,7 +77,8 @@ func partitionRange(first, end int) (vps []int) {
 	return vps
 }
 
-// Acquiring a partition reads it, so the follower need not.
+// The engine reads a partition's records when it acquires the partition, so the
+// follower must not read them again.
 func TestLogFollower_SkipsPartitionsBeingAcquired(t *testing.T) {
 	for _, taken := range []int{events.Partitions, events.Partitions - 10, 10} {
 		f, log, told := newTestFollower(t, 600)
@@ -88,7 +89,7 @@ func TestLogFollower_SkipsPartitionsBeingAcquired(t *testing.T) {
 		for vp, n := range log.read {
 			if vp >= taken {
 				want += n
-			} else if events.Partitions-taken < 128 { // reading most partitions reads all of them
+			} else if events.Partitions-taken < 128 { // a follower that needs half of the partitions or more reads the whole log
 				t.Errorf("%d records of partition %d are read, which is taken", n, vp)
 			}
 		}

@@ -68,8 +68,8 @@ func TestSummarizePartitions_IncludesPeers(t *testing.T) {
 	}
 }
 
-// TestHealth_ReportsFullExternalServer fills a 20 MB server with output, which
-// blocks nothing, and then with records.
+// TestHealth_ReportsFullExternalServer fills a 20 MB server first with task output,
+// which must not block runs, and then with records.
 func TestHealth_ReportsFullExternalServer(t *testing.T) {
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("takes long: PENSTOCK_LONG=1 runs it")

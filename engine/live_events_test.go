@@ -50,7 +50,7 @@ spec:
 		t.Fatal(err)
 	}
 	t.Cleanup(ana.Close)
-	arrived := make(chan string, 1000) // runs, once for each subscription
+	arrived := make(chan string, 1000) // receives the run ID of each event, once per subscription
 	for _, subject := range []string{"penstock.live.>", "penstock.live.default.*.*.run=2Estarted"} {
 		if _, err := ana.Subscribe(subject, func(msg *nats.Msg) {
 			var e events.Event
@@ -65,7 +65,7 @@ spec:
 		t.Fatal(err)
 	}
 	heard := map[string]int{}
-	hears := func(run string) bool { // on both subscriptions
+	hears := func(run string) bool { // reports whether both subscriptions received the run's event
 		timeout := time.After(100 * time.Millisecond)
 		for heard[run] < 2 {
 			select {
@@ -90,7 +90,9 @@ spec:
 		eventually(t, "ana hears of a run of hers", func() bool { return hears(start("mine")) })
 	}
 
-	// Events arrive in order, so once a later one is received, this one was not sent.
+	// silent checks that ana receives no event for a run that she may not read. Events
+	// arrive in order, so once a later run's event has arrived, the earlier one was
+	// never sent.
 	silent := func(when string) {
 		t.Helper()
 		run := start("theirs")

@@ -57,7 +57,8 @@ func (e *Engine) restartOnConnectionChange(ctx context.Context, start func(ctx c
 	}
 }
 
-// newMirrors returns the mirrors of all connections, by name.
+// newMirrors returns, by connection name, the components that publish run status to
+// Git providers and chats.
 func (e *Engine) newMirrors() map[string]connect.Mirror {
 	all := map[string]connect.Mirror{}
 	maps.Copy(all, forge.Mirrors(forge.Options{Connections: e.connections.All(), Link: e.runURL, Ask: e.callAsEngine, Log: e.o.Log}))

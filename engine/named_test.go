@@ -14,7 +14,8 @@ const (
 	namedBoth   = "artifacts: {web: '${{ build.digest }}', worker: '${{ second.digest }}'}"
 )
 
-// namedWorkflow builds web and worker and continues at first. Its state deploy has the given keys.
+// namedWorkflow returns a workflow that builds the artifacts web and worker and then
+// goes to the state first. deploy holds additional YAML keys for its deploy state.
 func namedWorkflow(name, first, deploy, next string, states ...string) string {
 	return workflowDoc(name, "", append([]string{
 		"second: {task: build, with: {repository: /shop, commit: '${{ inputs.commit }}', artifact: -worker}, next: " + first + ", onFail: stopped}",
@@ -33,7 +34,8 @@ func toStagingWorkflow(name, deploy string) string {
 	return namedWorkflow(name, "deploy", "environment: staging, "+deploy, "done")
 }
 
-// wantNamed checks what the last task was told and what staging has on record.
+// wantNamed checks the versions of web and worker in the last deploy task's inputs
+// and in staging's history.
 func (s *deployHarness) wantNamed(web, worker string) {
 	s.t.Helper()
 	want := map[string]any{"web": s.digestOf(web), "worker": s.digestOf(worker + "-worker")}
@@ -46,7 +48,8 @@ func (s *deployHarness) wantNamed(web, worker string) {
 	}
 }
 
-// wantKept checks the names that the last task must leave alone.
+// wantKept checks the named artifacts that the last deploy task was told to leave
+// unchanged.
 func (s *deployHarness) wantKept(names ...any) {
 	s.t.Helper()
 	if got, _ := s.deployed[len(s.deployed)-1].With["keep"].([]any); !reflect.DeepEqual(got, names) {
@@ -65,7 +68,7 @@ func TestNamedArtifacts(t *testing.T) {
 	s.wantNamed("v3", "v2")
 	s.startRelease("trial", "v4")
 	s.wantNamed("v3", "v2")
-	s.wantRun(s.startRelease("promote", "v3"), "", "has not") // its worker was never in staging
+	s.wantRun(s.startRelease("promote", "v3"), "", "has not") // promotion is blocked, because v3's worker artifact was never in staging
 	s.wantRun(s.publishMerge("both", "v2", time.Time{}), events.Superseded, "newer version")
 	if plan := s.restart("ana", "staging").Plan; len(plan.Target.Artifacts) != 2 {
 		t.Errorf("the summary of a restart of both names has %+v", plan.Target.Artifacts)

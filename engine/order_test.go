@@ -76,7 +76,7 @@ func TestOrder_PendingApprovalEndsWhenAllDeploymentsAreOutdated(t *testing.T) {
 	s.restartEngine()
 	s.releaseAndApprove("v3")
 	s.wantRun(older, events.Superseded, "newer version")
-	s.wantRun(signoff, "", "Waiting for managers to approve") // no deployment remains
+	s.wantRun(signoff, "", "Waiting for managers to approve") // a run with no remaining deployment is not superseded
 	s.verifyRecords()
 }
 
@@ -160,7 +160,7 @@ func TestPromotion_IsCheckedAgainWithTheLock(t *testing.T) {
 	}
 	s.wantDeployed("production", "v1")
 
-	s.startRelease("shop", "v2") // a later successful deployment restores it
+	s.startRelease("shop", "v2") // deploying v2 successfully makes it promotable again
 	s.wantRun(id, events.Succeeded, "")
 	s.verifyRecords()
 }
@@ -172,7 +172,7 @@ func TestOrder_ALaterCommitMayHaveARolledBackDigest(t *testing.T) {
 			return nil
 		}
 		r := s.buildResult(t)
-		r.Outputs["digest"] = s.digestOf("v3") // these commits have the same content
+		r.Outputs["digest"] = s.digestOf("v3") // simulate different commits that build the same artifact
 		return &r
 	}
 	s.releaseAndApprove("v1", "v3")
@@ -192,7 +192,7 @@ func TestPromotion_NeedsTheStatesAfterTheDeploymentToSucceed(t *testing.T) {
 	promote := s.startRelease("promote", "v1")
 	s.wantRun(promote, "", "a state failed after")
 	s.overrideResult = nil
-	s.restart("ana", "staging") // repeats no test
+	s.restart("ana", "staging") // a restart reruns no tests, so the promotion stays blocked
 	s.wantRun(promote, "", "a state failed after")
 	s.mustSucceed("ana", events.VerbRetry, events.RetryRun{ID: "r", Run: failed}, nil)
 	s.wantRun(promote, events.Succeeded, "")
@@ -237,7 +237,7 @@ func TestMarks_KeepADigestOut(t *testing.T) {
 		return events.MarkArtifact{ID: s.nextRequestID(), Artifact: s.digestOf(version)[:19], Reason: "corrupts orders"}
 	}
 	s.wantRejected("dev", events.VerbArtifactMark, mark("v2"), events.CodeDenied, "environment.hold")
-	s.mustSucceed("tess", events.VerbArtifactMark, mark("v2"), nil) // only for staging
+	s.mustSucceed("tess", events.VerbArtifactMark, mark("v2"), nil) // tess's mark applies only to staging
 	if got := s.rollBack("ana", stagingRollback).Plan.Target.Commit; got != s.commitOf("v1") {
 		t.Errorf("staging was rolled back to %s", s.versionName(got))
 	}
@@ -309,7 +309,7 @@ func TestDeployed_IsFixedAtItsFirstRead(t *testing.T) {
 	second := s.startRelease("promote", "v9")
 	s.rollBack("ana", stagingRollback)
 	s.approve("li", second)
-	s.wantRun(second, "", "was rolled back in staging") // the read proves nothing
+	s.wantRun(second, "", "was rolled back in staging") // reading a version with deployed() does not satisfy the promotion requirement
 	s.verifyRecords()
 }
 

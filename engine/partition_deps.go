@@ -27,8 +27,8 @@ func (s partitionDeps) Deployed(environment string) *record.Deployment {
 	if state.Deployed.Source.Commit != "" {
 		return state.Deployed
 	}
-	// For an artifact that was promoted by digest, an earlier environment knows the
-	// source.
+	// An artifact that was promoted by digest has no source here, so look it up in the
+	// other environments.
 	d := new(*state.Deployed)
 	for _, name := range s.e.index.Environments(s.e.defs.Current()) {
 		if other := s.e.index.Environment(name); other != nil && d.Source.Commit == "" {
@@ -84,8 +84,9 @@ func (s partitionDeps) Missing(ctx context.Context, partitionIDs []int) (map[int
 	return lost, err
 }
 
-// Ended reports which records that only the audit log has finished a run or event so
-// long ago that they may have been deleted from the store.
+// Ended looks up one record per partition in the audit log. It returns the hashes of
+// those that finished a run or event so long ago that the janitor may have deleted
+// them from the store.
 func (s partitionDeps) Ended(ctx context.Context, newest map[int]uint64) (map[int]string, error) {
 	return audit.Ended(ctx, s.e.audit, newest, s.e.wallClock().Add(-janitor.KeepLast))
 }

@@ -168,8 +168,9 @@ func samePartitionStartID(start string, n int) string {
 	}
 }
 
-// sweepOldRecords runs the janitor as if two months had passed, until the store has
-// no records of run all and only the last record of run but.
+// sweepOldRecords runs the janitor as if two months had passed. It returns once the
+// run named by all has no records left and the run named by but has only its last
+// record.
 func (m *testEngine) sweepOldRecords(t *testing.T, all, but string) {
 	t.Helper()
 	r := janitor.Records{Audit: m.audit, Log: m.js.engine, Marks: m.kv, Passed: m.processedSequences, Keep: time.Hour, Runs: 1,

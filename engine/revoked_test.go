@@ -61,9 +61,10 @@ func TestExternalServer_RejectsRevokedUser(t *testing.T) {
 	}
 }
 
-// Every engine knows of a revocation by the time it is confirmed, and checks each
-// request. While the clock is in doubt, a credential counts as expired if either
-// time says so.
+// Every engine learns of a revocation before it is confirmed, and checks the
+// credential on each request. While an engine does not trust its clock, a credential
+// counts as expired if it has expired by either the wall clock or the engine's
+// logical time.
 func TestExternalServer_RejectsExpiredCredential(t *testing.T) {
 	t.Parallel()
 	external := startExternalNATS(t)

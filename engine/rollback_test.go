@@ -141,13 +141,13 @@ func TestRollback_OvertakesKeysAndTheQueue(t *testing.T) {
 	s.releaseAndApprove("v1", "v2")
 	s.leaveRunning = func(t *events.Task) bool { return t.State == "backup" }
 	job := s.startRelease("job", "v2")
-	s.startRelease("shop", "v3") // has the key, and waits for the lock
+	s.startRelease("shop", "v3") // this run holds the concurrency key and waits for the environment's lock
 	started := s.rollBack("ana", productionRollback)
 	s.startRelease("shop", "v4")
 	if len(started.Plan.Blockers) != 1 || !strings.Contains(started.Plan.Blockers[0], job) {
 		t.Errorf("the blockers are %q, want run %s", started.Plan.Blockers, job)
 	}
-	s.wantRun(job, "", "") // a task that runs once is not interrupted
+	s.wantRun(job, "", "") // the rollback must not interrupt a run-once task
 	s.leaveRunning = nil
 	s.runUntilIdle()
 	s.wantDeployed("production", "v1 v2 v1 v3 v4")
@@ -254,7 +254,7 @@ func TestRollback_NeedsPermissionApprovalAndRules(t *testing.T) {
 	s.wantRejected("ana", events.VerbDecide, events.Decide{ID: "own", Run: id, Decision: events.Approve, Content: s.runState(id).Open.Content}, events.CodeDenied, "ana started this run")
 	s.apply(environmentDoc("production", "windows: {freeze: [{from: '2000-01-01', to: '2999-01-01'}]}"))
 	s.approve("li", id)
-	s.wantRun(id, "", "deployments are frozen") // the original's break-glass access is not inherited
+	s.wantRun(id, "", "deployments are frozen") // the rollback does not inherit the original run's break-glass access
 	s.wantDeployed("production", "v1 v2")
 }
 
@@ -443,7 +443,7 @@ func TestRollback_AfterARestore(t *testing.T) {
 	s := newDirectDeployHarness(t)
 	s.releaseAndApprove("v1", "v2")
 	lost := s.deployed[1].Fence
-	lost.Grant += 1000 // what the target saw after the backup
+	lost.Grant += 1000 // simulate a higher fence that the target saw after the backup was taken
 	vp := events.Partition(record.Environment, "production")
 	s.stopEngine()
 	loseRecords(t, s.dir, vp)
@@ -489,7 +489,7 @@ func TestRollback_NeverSelectsARolledBackVersion(t *testing.T) {
 	if got := strings.Join(forward.Plan.Warnings, " "); !strings.Contains(got, "was rolled back") {
 		t.Errorf("the warnings are %q", got)
 	}
-	s.rollBack("ana", productionRollback) // rolling forward did not condemn v1
+	s.rollBack("ana", productionRollback) // rolling forward must not have marked v1 as rolled back
 	s.wantDeployed("production", "v1 v2 v3 v2 v4 v2 v1 v3 v1")
 }
 
@@ -579,7 +579,8 @@ func TestRetry_RestoringAnOlderVersionCountsAsARollback(t *testing.T) {
 
 func monthsLater() time.Time { return time.Now().Add(60 * 24 * time.Hour) }
 
-// deleteAllArtifacts lets the janitor sweep a store without a limit, a year later, as if nothing were needed.
+// deleteAllArtifacts makes the janitor delete every artifact, by sweeping as if a
+// year had passed and no artifact were in use.
 func (s *deployHarness) deleteAllArtifacts() {
 	s.t.Helper()
 	ctx := s.t.Context()

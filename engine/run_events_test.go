@@ -65,7 +65,8 @@ func TestRunEvents_CompleteInBusyStream(t *testing.T) {
 		t.Errorf("of one type: %q", finished)
 	}
 
-	// Simulate a day later, when only the audit log has the older records.
+	// Simulate the store a day later, when the older records remain only in the audit
+	// log.
 	subject := events.LogSubject("run", r.ID)
 	eventually(t, "the audit log has the run", func() bool {
 		last, err := m.log.Last(t.Context(), subject)

@@ -69,7 +69,8 @@ func TestSlack_RollbackIsStartedAndApproved(t *testing.T) {
 			t.Fatalf("%s clicked %s and got %q, want %q", user, button, answer.Text, want)
 		}
 	}
-	// approveAndDeploy has li approve the nth message in the channel, and then acts as the worker.
+	// approveAndDeploy clicks Approve as the user li on the nth Slack message in the
+	// channel, and then completes the deploy task in place of a worker.
 	approveAndDeploy := func(n int, version, shows string) {
 		t.Helper()
 		s.Until(shows, func() bool {

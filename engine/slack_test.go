@@ -39,7 +39,8 @@ spec:
   permissions: [{roles: [lead], allow: [run.start, run.approve]}]
 `
 
-// These users need no credential, because Slack authenticates them.
+// Users approve a run from Slack. They need no Penstock credential, because Slack
+// authenticates them.
 func TestSlack_ApprovesRun(t *testing.T) {
 	m, s := startStandalone(t), slacktest.New(t)
 	var done events.Applied

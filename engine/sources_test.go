@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A host that has not been updated yet still has the old directory.
+// An engine whose host still has an old copy of the definitions directory must not
+// apply that copy.
 func TestSources_StaleDirectoryCopyIsNotApplied(t *testing.T) {
 	t.Parallel()
 	external, dir := startExternalNATS(t), t.TempDir()
@@ -39,7 +40,7 @@ func TestSources_StaleDirectoryCopyIsNotApplied(t *testing.T) {
 		t.Fatal(err)
 	}
 	save("1h", time.Now().Add(-24*time.Hour))
-	b := startEngineAndWait(t, external, "b", watch) // it is ready only after it has read the directory
+	b := startEngineAndWait(t, external, "b", watch) // the engine becomes ready only after it has read the directory
 	if got := inForce(b); got != "2h" {
 		t.Errorf("the old copy is in force: %s", got)
 	}
@@ -47,8 +48,8 @@ func TestSources_StaleDirectoryCopyIsNotApplied(t *testing.T) {
 	eventually(t, "a change there counts", func() bool { return inForce(b) == "3h" })
 }
 
-// A directory that only one engine has is watched by that engine, which also reports
-// when it is unreadable.
+// If a definitions directory exists on only one engine, that engine watches the
+// directory and reports when it becomes unreadable.
 func TestSources_EachEngineWatchesItsOwnDirectory(t *testing.T) {
 	t.Parallel()
 	external := startExternalNATS(t)

@@ -9,8 +9,8 @@ import (
 	"github.com/penstock-cd/penstock/engine/internal/cluster"
 )
 
-// handoverKeeper holds the sources job only briefly, as if another engine took it
-// over.
+// handoverKeeper is a cluster.Keeper that holds the singleton job for definition
+// sources only briefly, to simulate another engine taking the job over.
 type handoverKeeper struct {
 	cluster.Keeper
 	heldCalls atomic.Int64

@@ -38,7 +38,7 @@ const (
 // periodically.
 func (e *Engine) runTaskRepublisher(ctx context.Context) {
 	next, until := taskCheckInterval, e.owner.Now()
-	if !e.isStandalone() { // only a killed embedded server can lose its latest tasks
+	if !e.isStandalone() { // skip the grace period only for an embedded server, which can lose its latest tasks if it is killed
 		until -= taskPublishGrace.Milliseconds()
 	}
 	for ; ctx.Err() == nil; until = e.owner.Now() - taskPublishGrace.Milliseconds() {
@@ -50,7 +50,7 @@ func (e *Engine) runTaskRepublisher(ctx context.Context) {
 		case <-time.After(next):
 			next = taskCheckInterval
 		case <-e.owner.InDoubt():
-			repeat.Pause(ctx, time.Second) // partitions tend to arrive in bursts
+			repeat.Pause(ctx, time.Second) // wait for more partitions, which tend to be acquired in bursts
 			next = taskPublishGrace        // check again soon for tasks that were just queued
 		case <-ctx.Done():
 		}
@@ -73,7 +73,7 @@ func (e *Engine) republishStaleTasks(ctx context.Context, since int64) error {
 		state, _, err := e.owner.State(ctx, record.Run, id)
 		s, ok := state.(*run.State)
 		if err != nil || !ok || s == nil {
-			continue // another engine owns it, or its partition is stopped
+			continue // another engine owns the run, or the run's partition is stopped
 		}
 		missing := slices.DeleteFunc(s.Published(since), func(task string) bool { return published[task] })
 		if len(missing) > 0 {
@@ -157,7 +157,8 @@ func listPublishedTasks(ctx context.Context, js jetstream.JetStream, after time.
 		return nil, fmt.Errorf("stream %s: %w", events.StreamTasks, err)
 	}
 	defer all.Stop()
-	// Messages that arrive meanwhile are too new to count as missing.
+	// Read only the messages that existed at the start. Tasks that are published during
+	// the scan are too new to count as missing.
 	for left, n := info.NumPending, uint64(0); left > 0 && n < info.NumPending; n++ {
 		m, err := all.Next(jetstream.NextMaxWait(10 * time.Second))
 		if err != nil {

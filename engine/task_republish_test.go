@@ -84,7 +84,8 @@ func TestRepublish_ReplacesMissingTaskMessage(t *testing.T) {
 	if err != nil || len(old) != 0 {
 		t.Errorf("messages from before now count as new: %v, %v", old, err)
 	}
-	// As after a restore: the message exists, but is not signed with the engine's key.
+	// Simulate a restore from a backup: the task message exists, but is not signed with
+	// this engine's key.
 	if err := stream.Purge(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +107,8 @@ func TestRepublish_ReplacesMissingTaskMessage(t *testing.T) {
 	}
 }
 
-// The check skips a stopped partition, and covers its tasks once it resumes.
+// The republisher skips a stopped partition, and republishes the partition's tasks
+// once it resumes.
 func TestRepublish_AfterPartitionResumes(t *testing.T) {
 	t.Parallel()
 	began := time.Now()

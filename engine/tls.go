@@ -34,8 +34,9 @@ func (o Options) serverTLS() (*tls.Config, error) {
 	return &tls.Config{GetCertificate: c.getCertificate, MinVersion: tls.VersionTLS12}, err
 }
 
-// getCertificate returns the certificate from the current files. While they do not
-// match, as in the middle of a renewal, it returns the previous one.
+// getCertificate returns the certificate from the current files. While the
+// certificate and key files do not match, as in the middle of a renewal, it returns
+// the previous certificate.
 func (c *certReloader) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,14 +96,14 @@ func (e *Engine) checkCertHostnames(config *tls.Config) error {
 	if !e.usesExternalNATS() && e.o.NATS == "" {
 		err = check("--nats-url", "tls", e.info.NATS)
 	}
-	if e.o.URL == "" { // with a URL, a proxy may have its own certificate
+	if e.o.URL == "" { // an explicit public URL may point to a proxy that has its own certificate
 		err = errors.Join(err, check("--http-url", "https", e.info.HTTP))
 	}
 	return err
 }
 
-// readCustomCA reads the certificates of a private CA, which are written to
-// credentials.
+// readCustomCA reads the certificates of a private CA, which the engine includes in
+// the credentials that it issues.
 func (o Options) readCustomCA() (string, error) {
 	if o.TLSCA == "" {
 		return "", nil

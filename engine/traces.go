@@ -24,8 +24,8 @@ func (e *Engine) newTracer() *tracing.Tracer {
 	return t
 }
 
-// addTraceMirror adds the mirror that sends traces. Its name is not a valid
-// connection name.
+// addTraceMirror adds the mirror that exports traces to all. The mirror's name is
+// not a valid connection name, so it cannot collide with a connection's mirror.
 func (e *Engine) addTraceMirror(all map[string]connect.Mirror) {
 	if e.tracer != nil {
 		all["OpenTelemetry"] = &tracing.Mirror{Tracer: e.tracer, Ask: e.callAsEngine, Caused: e.triggerTraceParent, URL: e.info.HTTP}

@@ -20,7 +20,7 @@ func (e *Engine) upgradeStore(ctx context.Context) error {
 	if err := e.broker.UpgradeFormat(ctx); err != nil {
 		return err
 	}
-	return e.awaitOlderEngines(ctx) // one may have joined just before the format was raised
+	return e.awaitOlderEngines(ctx) // an older engine may have joined just before the format was raised
 }
 
 func (e *Engine) awaitOlderEngines(ctx context.Context) error {

@@ -153,7 +153,7 @@ func TestBackup_HasFormatOfStore(t *testing.T) {
 	if _, err := Bootstrap(t.Context(), o, true); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []int{1, record.FormatVersion} { // before and after the first start
+	for _, want := range []int{1, record.FormatVersion} { // the store's format version before and after the first start
 		var file bytes.Buffer
 		if m, err := Backup(t.Context(), o, &file); err != nil || m.Format != want {
 			t.Fatalf("backup %+v, want format %d: %v", m, want, err)
@@ -188,7 +188,8 @@ func TestRestore_NewerBackup(t *testing.T) {
 	}
 }
 
-// waitLog passes on the engines that an engine reports waiting for.
+// waitLog is a log handler that sends the "engines" attribute of each warning to a
+// channel. The attribute names the older engines that an upgrade is waiting for.
 type waitLog struct {
 	slog.Handler
 	engines chan string
@@ -227,7 +228,7 @@ func TestRun_WaitsForEnginesOfOlderFormat(t *testing.T) {
 
 	log := waitLog{slog.DiscardHandler, make(chan string, 100)}
 	m := startEngineAsync(t, external, "new", func(e *Engine) { e.o.Log = slog.New(log) })
-	for waiting := ""; waiting != "alive"; { // until the one that stopped reporting has expired
+	for waiting := ""; waiting != "alive"; { // loop until the engine that stopped reporting has expired and only "alive" remains
 		select {
 		case waiting = <-log.engines:
 		case <-time.After(200 * time.Millisecond):

@@ -68,10 +68,10 @@ func modelDefinitions() (docs []string) {
 	return docs
 }
 
-// deployment is what a target was told to do, as the model sees it.
+// deployment is the model's record of a deploy task that a target received.
 type deployment struct {
 	run, kind, artifact   string
-	step                  int // at which its commit went live
+	step                  int // the test step at which the commit went live
 	completed, undone, ok bool
 }
 
@@ -81,17 +81,17 @@ type versionModel struct {
 	step   int
 	trace  []string
 
-	newest             map[string]int  // by service: its newest commit
-	slowBuilds         map[string]bool // by commit
-	breakNext          string          // the kind of the next task that fails
-	startedAt          map[string]int  // by run: the step
-	approved           map[string]bool // by run
-	expedited          map[string]bool // by run
+	newest             map[string]int  // newest commit of each service
+	slowBuilds         map[string]bool // commits whose builds are slow
+	breakNext          string          // the next task of this kind will fail
+	startedAt          map[string]int  // the test step at which each run started
+	approved           map[string]bool // IDs of the approved runs
+	expedited          map[string]bool // IDs of the expedited runs
 	targetEnvironment  map[string]string
 	marked             map[string]bool
-	succeeded          map[string]bool // by digest: it counts as succeeded in staging
+	succeeded          map[string]bool // digests that count as having succeeded in staging
 	failedSmoke        map[string]bool
-	rolledBack         map[[2]string]bool // by environment and digest
+	rolledBack         map[[2]string]bool // the environment and digest of each version that was rolled back
 	deployments        map[string][]*deployment
 	commandEnvironment string
 }
@@ -118,7 +118,7 @@ func (m *versionModel) activeRuns() []*run.State {
 	return active
 }
 
-// takeRandomAction takes one random action.
+// takeRandomAction performs one randomly chosen step of the test.
 func (m *versionModel) takeRandomAction() {
 	service, environment := pickRandom(m, modelServices), pickRandom(m, modelEnvironments)
 	recent := fmt.Sprintf("%s/v%d", service, max(1, m.newest[service]-m.random.IntN(4)))
@@ -176,8 +176,9 @@ func (m *versionModel) takeRandomAction() {
 	}
 }
 
-// nextMillisecond separates two steps on the engine's clock, which orders starts
-// against deployments and ends the period of the metrics.
+// nextMillisecond waits until the engine's clock advances, so that two test steps
+// have different timestamps. The engine uses timestamps to order run starts against
+// deployments and to end the period of the DORA metrics.
 func (m *versionModel) nextMillisecond() {
 	for now := max(m.owner.Now(), m.svc.Now().UnixMilli()); min(m.owner.Now(), m.svc.Now().UnixMilli()) <= now; {
 		runtime.Gosched()
@@ -280,7 +281,8 @@ func (m *versionModel) performTask(task *events.Task) *events.Result {
 	return nil
 }
 
-// checkEntry checks that a deployment may start.
+// checkEntry fails the test if the model does not allow the task to deploy the
+// artifact to the environment.
 func (m *versionModel) checkEntry(task *events.Task, environment, artifact string) {
 	live, production := m.liveDeployment(environment), strings.HasSuffix(environment, "production")
 	what := fmt.Sprintf("run %s deploys %s to %s", task.Run, m.versionByID[artifact], environment)
@@ -327,8 +329,9 @@ func (m *versionModel) markLive(environment string, d *deployment) {
 	}
 }
 
-// checkHistory compares each history with what the target was told, and the DORA
-// metrics with a plain count over that history.
+// checkHistory compares each environment's deployment history with the tasks that
+// its target received, and compares the DORA metrics with a direct count of that
+// history.
 func (m *versionModel) checkHistory() {
 	var metrics events.Measures
 	m.mustRequest(m.t, events.VerbMeasures, events.ReadMeasures{}, &metrics)
@@ -370,7 +373,8 @@ func (m *versionModel) checkHistory() {
 	}
 }
 
-// countDORA counts a history by the definitions in docs/measures.md.
+// countDORA computes the DORA counts of a deployment history, as docs/measures.md
+// defines them.
 func countDORA(history []events.DeploymentView) (deployments, failed, rework int) {
 	var served []events.DeploymentView
 	for _, d := range slices.Backward(history) {

@@ -112,7 +112,7 @@ func (m *testEngine) publishedEvents(t *testing.T) []string {
 	}
 	var all []string
 	for seq := info.State.FirstSeq; seq > 0 && seq <= info.State.LastSeq; seq++ {
-		if msg, err := stream.GetMsg(t.Context(), seq); err == nil { // a later one may have replaced it
+		if msg, err := stream.GetMsg(t.Context(), seq); err == nil { // skip messages that have been replaced by a later message
 			all = append(all, string(msg.Data))
 		}
 	}
@@ -152,7 +152,7 @@ func TestOlderEngine_StopsAtNewerRecords(t *testing.T) {
 	}
 	awaitPartitionsShared(t, a, c)
 	stopped := a.owner.Stopped()
-	strange := map[string]bool{} // runs that the older one cannot read
+	strange := map[string]bool{} // runs that the older engine cannot read
 	for id, vp := range of[b] {
 		if !a.owner.Owns(vp) {
 			continue
@@ -186,7 +186,7 @@ func TestOlderEngine_StopsAtNewerRecords(t *testing.T) {
 		return m.svc.Handle(t.Context(), service.Principal{Kind: "admin", Name: "admin", Via: "bus"}, events.VerbCancel, body)
 	}
 	for _, m := range []*testEngine{a, c} {
-		for id := range of[m] { // the other runs continue
+		for id := range of[m] { // runs in partitions that are not stopped must still accept commands
 			if stopped[events.Partition(record.Run, id)] == nil {
 				m.mustRequest(t, events.VerbCancel, events.CancelRun{ID: "c" + id, Run: id}, nil)
 			}

@@ -59,7 +59,8 @@ type waitStats struct {
 	runs map[string]waitingRunInfo // result of the last scan; read-only
 }
 
-// waitingRunInfo is what a scan found out about a waiting run.
+// waitingRunInfo holds the details of one waiting run that watchWaits caches between
+// scans.
 type waitingRunInfo struct {
 	recordCount         int64
 	approvalRequestedAt int64
@@ -106,7 +107,7 @@ func (e *Engine) inspectWaitingRun(ctx context.Context, id string) (waitingRunIn
 	state, v, err := e.owner.State(ctx, record.Run, id)
 	s, ok := state.(*run.State)
 	if err != nil || !ok || s == nil {
-		return waitingRunInfo{}, false // another engine owns it, or its partition is stopped
+		return waitingRunInfo{}, false // another engine owns the run, or the run's partition is stopped
 	}
 	w := waitingRunInfo{recordCount: v, blocked: s.Held != nil && s.Paused == nil}
 	if s.Open != nil && !s.Open.Unasked {

@@ -225,7 +225,7 @@ const redeliveryInterval = 5 * time.Minute
 func (e *Engine) runRedelivery(ctx context.Context, c connect.Connection) {
 	log, missed := e.o.Log.With("connection", c.Name), map[string]*webhook.Missed{}
 	memory := connect.NewMemory(e.mirrorState, webhook.MissedBy(c.Name))
-	last, _ := memory.Status(ctx) // on error, the status is at worst stored again
+	last, _ := memory.Status(ctx) // ignore the error: at worst, an unchanged status is stored again
 	for ctx.Err() == nil {
 		var problems []error
 		for _, repository := range c.Repositories {

@@ -178,8 +178,9 @@ func (l *syncLog) count(text string) int {
 	return strings.Count(l.text.String(), text)
 }
 
-// A push to a monorepo starts the runs for the paths that it changes, once despite
-// redelivery. Failed deliveries are requested again.
+// A push to a monorepo starts the runs for the paths that it changes, and a
+// redelivery does not start them again. The engine asks GitHub to resend failed
+// deliveries.
 func TestGitHubWebhook_PushStartsMatchingRuns(t *testing.T) {
 	log := &syncLog{}
 	m := startStandalone(t, func(e *Engine) { e.o.HTTP, e.o.Log = "127.0.0.1:0", slog.New(slog.NewTextHandler(log, nil)) })
@@ -200,7 +201,7 @@ func TestGitHubWebhook_PushStartsMatchingRuns(t *testing.T) {
 	}
 
 	forge := newFakeGitHub(t)
-	forge.recordDelivery("push", "missed", 0, pushPayload("search/index.go", "b")) // before the connection existed
+	forge.recordDelivery("push", "missed", 0, pushPayload("search/index.go", "b")) // this delivery failed before the connection was created
 	var set events.ConnectionSet
 	m.mustRequest(t, events.VerbConnectionSet, events.SetConnection{Kind: connect.GitHub, URL: forge.URL, Repository: "acme/shop", Secrets: map[string]string{"token": "ghp_1"}}, &set)
 	if w := set.Webhook; w == nil || !w.Made || !w.Reached || set.Secret != "" {

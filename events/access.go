@@ -19,8 +19,8 @@ type AskAccess struct {
 	// This is faster, because it does not look up in the audit log when each permission
 	// was granted.
 	Actions []string `json:"actions,omitempty" validate:"max=20,dive,max=100"`
-	// Wide lists instead the permissions that grant more than they state because the
-	// installation has no owner.
+	// Wide requests a list of the permissions that grant more than they state because
+	// the installation has no owner, instead of the usual result.
 	Wide bool `json:"wide,omitempty"`
 }
 

@@ -126,8 +126,8 @@ type ListRuns struct {
 	Limit    int    `json:"limit,omitempty" validate:"gte=0"`                                                                                        // maximum number of runs; defaults to 50 and is capped at 1000
 	Cursor   string `json:"cursor,omitempty"`                                                                                                        // the value of next from the previous page
 
-	// With the following filters, a page may be short and still have Next, from which
-	// the search continues.
+	// When any of the following filters is set, a page may have fewer runs than Limit
+	// and still have a Next cursor, from which the search continues.
 	Mine        bool      `json:"mine,omitempty"`                           // only runs that wait for an approval that the caller can give
 	By          string    `json:"by,omitempty" validate:"max=200"`          // only runs that this user started or is an author of
 	Environment string    `json:"environment,omitempty" validate:"max=200"` // only runs that have entered this environment or are waiting to
@@ -168,7 +168,7 @@ type RunView struct {
 	// following summary fields are set in responses to run.list, run.get and run.why, if
 	// they can be computed in time.
 	Doing string     `json:"doing,omitempty"`
-	End   *EndReason `json:"end,omitempty"`   // why it ended
+	End   *EndReason `json:"end,omitempty"`   // why the run ended
 	Short string     `json:"short,omitempty"` // one-line summary of what the run waits for or why it ended; omitted if it could not be computed in time
 	Since *time.Time `json:"since,omitempty"` // when the current activity started
 	Until *time.Time `json:"until,omitempty"` // when the current activity is expected to end, if known
@@ -262,7 +262,7 @@ type PersonView struct {
 	Group  string   `json:"group,omitempty"`  // a login group whose members are meant; set instead of user
 	Roles  []string `json:"roles,omitempty"`  // the roles that they would decide with
 	Can    bool     `json:"can"`              // whether their approval would count now
-	Code   string   `json:"code,omitempty"`   // why they cannot decide: permission, role, author, authors, starter, excluded, decided, delegated or credential
+	Code   string   `json:"code,omitempty"`   // why the user or group cannot decide: permission, role, author, authors, starter, excluded, decided, delegated or credential
 	Reason string   `json:"reason,omitempty"` // human-readable form of code
 }
 
@@ -290,13 +290,13 @@ type SeatView struct {
 type RuleReason struct {
 	Name     string           `json:"name"`               // "four eyes", "quorum", "rule", "auto", "reject", "when", …
 	Of       string           `json:"of"`                 // the definition that owns it: Workflow/NAME, Environment/NAME or Policy/NAME
-	At       string           `json:"at,omitempty"`       // its location: file, line and column
+	At       string           `json:"at,omitempty"`       // location of the condition: file, line and column
 	Source   string           `json:"source"`             // the expression, or a description of the condition
 	Value    any              `json:"value,omitempty"`    // the result
-	Error    string           `json:"error,omitempty"`    // why it could not be evaluated
+	Error    string           `json:"error,omitempty"`    // why the condition could not be evaluated
 	Parts    []EvaluationPart `json:"parts,omitempty"`    // the evaluated subexpressions, outermost first
 	Residual string           `json:"residual,omitempty"` // the part of the expression that still depends on approvers
-	Missing  string           `json:"missing,omitempty"`  // description of what it still needs
+	Missing  string           `json:"missing,omitempty"`  // description of what the condition still needs
 }
 
 // WhyView explains what a run is waiting for, or why it ended as it did.
@@ -313,7 +313,7 @@ type WhyView struct {
 // RecordWhy explains one record of a run.
 type RecordWhy struct {
 	Record    int64        `json:"record"`              // number of the record
-	Time      time.Time    `json:"time"`                // when it was written
+	Time      time.Time    `json:"time"`                // when the record was written
 	Cause     string       `json:"cause"`               // description of the input
 	Answer    string       `json:"answer,omitempty"`    // the response, if the input was rejected
 	Decisions []RuleReason `json:"decisions,omitempty"` // each condition that was evaluated
@@ -340,7 +340,7 @@ type EvaluationPart struct {
 	Source string `json:"source"`          // source text of the subexpression
 	Depth  int    `json:"depth"`           // nesting depth; 0 is the whole expression
 	Value  any    `json:"value,omitempty"` // the result
-	Error  string `json:"error,omitempty"` // why it could not be evaluated
+	Error  string `json:"error,omitempty"` // why the subexpression could not be evaluated
 }
 
 // Decide is a decision on an approval.
@@ -362,14 +362,14 @@ type Decide struct {
 type CancelRun struct {
 	ID     string `json:"id" validate:"required,max=100"`
 	Run    string `json:"run" validate:"required"`
-	Reason string `json:"reason,omitempty" validate:"max=2000"` // shown with the run
+	Reason string `json:"reason,omitempty" validate:"max=2000"` // the reason for canceling, which is shown with the run
 }
 
 // PauseRun pauses or resumes a run.
 type PauseRun struct {
 	ID     string `json:"id" validate:"required,max=100"`
 	Run    string `json:"run" validate:"required"`
-	Reason string `json:"reason,omitempty" validate:"max=2000"` // shown with the run
+	Reason string `json:"reason,omitempty" validate:"max=2000"` // the reason for pausing or resuming, which is shown with the run
 }
 
 // RetryRun restarts a finished or held run from a state.
@@ -377,8 +377,9 @@ type RetryRun struct {
 	ID     string `json:"id" validate:"required,max=100"`
 	Run    string `json:"run" validate:"required"`
 	From   string `json:"from,omitempty"`                       // the state to retry from; defaults to the last state that is not final
-	Reason string `json:"reason,omitempty" validate:"max=2000"` // shown with the run
-	// Ask starts from the preceding approval instead if it must be given again.
+	Reason string `json:"reason,omitempty" validate:"max=2000"` // the reason for the retry, which is shown with the run
+	// Ask retries from the preceding approval state instead of From if that approval
+	// must be given again.
 	Ask bool `json:"ask,omitempty"`
 	// Secrets are secret inputs by name. They must be provided again, because their
 	// values are deleted when a run ends.
@@ -403,7 +404,7 @@ type GlassView struct {
 	At          time.Time  `json:"at"`
 	ReviewBy    *time.Time `json:"reviewBy,omitempty"`   // review deadline, after which reminders are sent
 	ReviewedBy  string     `json:"reviewedBy,omitempty"` // the reviewer; omitted until the review
-	ReviewedAt  *time.Time `json:"reviewedAt,omitempty"` // when it was reviewed
+	ReviewedAt  *time.Time `json:"reviewedAt,omitempty"` // when the override was reviewed
 	Comment     string     `json:"comment,omitempty"`    // the reviewer's findings
 }
 
@@ -442,7 +443,7 @@ type HoldEnvironment struct {
 	Environment string    `json:"environment" validate:"required"`
 	Hold        string    `json:"hold,omitempty"`                       // for unhold, the ID of the hold to remove; defaults to all holds
 	Until       time.Time `json:"until,omitzero"`                       // when the hold expires; if omitted, it lasts until it is removed
-	Reason      string    `json:"reason,omitempty" validate:"max=2000"` // shown to users whose runs are blocked
+	Reason      string    `json:"reason,omitempty" validate:"max=2000"` // the reason for the hold, which is shown to users whose runs are blocked
 }
 
 // Records is a page of the stored records of a run, oldest first.
@@ -476,7 +477,8 @@ type Verification struct {
 type VerifyAudit struct {
 	Partition *int `json:"partition,omitempty" validate:"omitempty,gte=0,lt=256"`
 	All       bool `json:"all,omitempty"` // verify all partitions and the audit log
-	// ID identifies the verification. A repeated request waits for the same one.
+	// ID identifies the verification. A repeated request with the same ID waits for that
+	// verification instead of starting another.
 	ID string `json:"id,omitempty" validate:"max=200"`
 	// Wait is how long to wait for completion, in milliseconds, up to one minute. If the
 	// verification is still running, the response is busy, and the request should be
@@ -529,7 +531,7 @@ type Epochs struct {
 // Epoch is a stopped partition and its known data loss.
 type Epoch struct {
 	Partition  int      `json:"partition"`
-	Stopped    string   `json:"stopped"`              // why it was stopped
+	Stopped    string   `json:"stopped"`              // why the partition was stopped
 	Checkpoint uint64   `json:"checkpoint,omitempty"` // the newest record known to have been stored
 	Last       uint64   `json:"last,omitempty"`       // the newest record that still exists
 	Lost       []string `json:"lost,omitempty"`       // what was lost, such as "run k3f9: had 7 records, has 5"
@@ -540,7 +542,7 @@ type Epoch struct {
 // AcceptClock confirms that the clocks of all engines are correct, which resumes
 // suspended timers.
 type AcceptClock struct {
-	Reason string `json:"reason" validate:"required,max=2000"` // recorded in the audit log
+	Reason string `json:"reason" validate:"required,max=2000"` // why the clocks are accepted; recorded in the audit log
 }
 
 // ClockAccepted reports why each engine had suspended its timers.
@@ -557,7 +559,8 @@ type EngineClock struct {
 // ReadAudit lists the audit log entries other than records.
 type ReadAudit struct {
 	After uint64 `json:"after,omitempty"` // the value of next from the previous response
-	// Filters by environment, principal, kind and period.
+	// The following fields filter the entries by environment, principal, kind and
+	// period.
 	Environment string    `json:"environment,omitempty" validate:"max=200"` // only commands for this environment and changes to its definition
 	By          string    `json:"by,omitempty" validate:"max=500"`          // only actions of this principal
 	Kind        string    `json:"kind,omitempty" validate:"max=100"`        // only entries with this verb, or with this as the first or last word of the verb
@@ -640,7 +643,7 @@ type ReadEvents struct {
 	Types []string `json:"types,omitempty"` // full or short event types; a trailing * matches any suffix
 	Limit int      `json:"limit,omitempty" validate:"gte=0"`
 	Wait  int64    `json:"waitMs,omitempty" validate:"gte=0"`
-	// End returns no events, only the cursor of the newest event.
+	// End requests only the cursor of the newest event, without any events.
 	End bool `json:"end,omitempty"`
 	// Whole reads the events of the run from its records. This returns all of them
 	// regardless of age, at a cost that does not depend on other runs. The cursors are
@@ -722,7 +725,7 @@ type Definition struct {
 	Name   string `json:"name"`             // its name, unique within its kind
 	Digest string `json:"digest"`           // content digest, as sha256:HEX
 	Change string `json:"change,omitempty"` // result of applying it: created, changed, unchanged, removed or refused
-	File   string `json:"file,omitempty"`   // the file that contains it
+	File   string `json:"file,omitempty"`   // the file that contains the definition
 	Source string `json:"source,omitempty"` // "folder:PATH", "apply:NAME", or the URL of a Git repository
 	Commit string `json:"commit,omitempty"` // the last commit that changed its file
 	Author string `json:"author,omitempty"` // email address of that commit's author, or the user who applied it
@@ -780,8 +783,8 @@ type ServerInfo struct {
 	// installation has no owner.
 	Owner string `json:"owner,omitempty"`
 	Wide  int    `json:"wide,omitempty"` // if there is no owner, the number of permissions that grant more than they state
-	// Deployed lists, in the response to a worker's hello, the environments among its
-	// targets that runs of this installation have deployed to.
+	// Deployed is set only in the response to a worker's Hello. It lists the
+	// environments in Hello.Targets that runs of this installation have deployed to.
 	Deployed []string `json:"deployed,omitempty"`
 	// NotReady is the reason why the responding engine is not accepting work.
 	NotReady string   `json:"notReady,omitempty"`
@@ -797,7 +800,7 @@ type ServerInfo struct {
 // EngineInfo is a live engine.
 type EngineInfo struct {
 	Instance   string    `json:"instance"`
-	Version    string    `json:"version"` // its Penstock version
+	Version    string    `json:"version"` // the Penstock version of the engine
 	StartedAt  time.Time `json:"startedAt"`
 	HTTP       string    `json:"http,omitempty"`       // URL of its HTTP API
 	Partitions int       `json:"partitions"`           // how many of the 256 partitions it owns
@@ -835,13 +838,13 @@ type DefinitionSource struct {
 // Hello is a worker's status report, sent at startup and every 10 seconds.
 type Hello struct {
 	Worker  string   `json:"worker" validate:"max=200"`
-	Kinds   []string `json:"kinds" validate:"max=1000,dive,max=100"` // the task kinds that it serves
-	Host    string   `json:"host,omitempty" validate:"max=300"`      // its host name
-	Version string   `json:"version,omitempty" validate:"max=200"`   // its version
-	Busy    int      `json:"busy"`                                   // number of tasks that it is running
+	Kinds   []string `json:"kinds" validate:"max=1000,dive,max=100"` // the task kinds that the worker serves
+	Host    string   `json:"host,omitempty" validate:"max=300"`      // host name of the worker
+	Version string   `json:"version,omitempty" validate:"max=200"`   // version of the worker
+	Busy    int      `json:"busy"`                                   // number of tasks that the worker is running
 	Slots   int      `json:"slots"`                                  // maximum number of concurrent tasks
-	Bye     bool     `json:"bye,omitempty"`                          // whether it is shutting down
-	// TargetKinds are the kinds of target that it deploys to. Empty means all.
+	Bye     bool     `json:"bye,omitempty"`                          // whether the worker is shutting down
+	// TargetKinds are the kinds of target that the worker deploys to. Empty means all.
 	TargetKinds []string `json:"targetKinds,omitempty" validate:"max=100,dive,max=100"`
 	// Targets are the environments whose applications the worker observes.
 	Targets []TargetInfo `json:"targets,omitempty" validate:"max=1000,dive"`
@@ -865,14 +868,15 @@ func (h *Hello) Does(kind, target string) bool {
 // TargetInfo is what runs in an environment, as observed by a worker.
 type TargetInfo struct {
 	Environment string `json:"environment" validate:"max=200"`
-	Run         string `json:"run,omitempty" validate:"max=200"`       // ID of the run that deployed it
+	Run         string `json:"run,omitempty" validate:"max=200"`       // ID of the run that deployed the artifact
 	Artifact    string `json:"artifact,omitempty" validate:"max=1000"` // the running artifact
 	Instances   int    `json:"instances"`                              // number of instances
 	Healthy     int    `json:"healthy"`                                // number of healthy instances
 	Restarts    int    `json:"restarts,omitempty"`                     // number of consecutive restarts of a crashing instance
 	// Changed describes changes made since the deployment, other than to the artifact.
 	Changed string `json:"changed,omitempty" validate:"max=1000"`
-	// Artifacts has the named artifacts that run there, as a URL query: web=…&worker=….
+	// Artifacts has the named artifacts that run in the environment, encoded as a URL
+	// query: web=…&worker=….
 	Artifacts string `json:"artifacts,omitempty"`
 }
 
@@ -896,10 +900,10 @@ type EnvironmentView struct {
 	Since    *time.Time `json:"since,omitempty"`    // when the lock was granted
 	Queue    []string   `json:"queue,omitempty"`    // IDs of the runs that wait for the lock, in queue order
 	Artifact string     `json:"artifact,omitempty"` // the deployed artifact
-	Run      string     `json:"run,omitempty"`      // ID of the run that deployed it
+	Run      string     `json:"run,omitempty"`      // ID of the run that deployed the artifact
 	URL      string     `json:"url,omitempty"`
-	At       *time.Time `json:"at,omitempty"`     // when it was deployed
-	Commit   string     `json:"commit,omitempty"` // the commit that it was built from
+	At       *time.Time `json:"at,omitempty"`     // when the artifact was deployed
+	Commit   string     `json:"commit,omitempty"` // the commit that the artifact was built from
 
 	Undefined bool `json:"undefined,omitempty"` // whether its definition has been removed
 
@@ -911,10 +915,10 @@ type EnvironmentView struct {
 	// set once the difference has lasted a minute.
 	Drift string `json:"drift,omitempty"`
 
-	Open    bool       `json:"open"`              // whether it is open to deployments
-	Closed  string     `json:"closed,omitempty"`  // why it is closed: its windows, a freeze or a hold
-	Closure *Closure   `json:"closure,omitempty"` // why it is closed
-	Until   *time.Time `json:"until,omitempty"`   // when it next opens or closes, if known
+	Open    bool       `json:"open"`              // whether the environment is open to deployments
+	Closed  string     `json:"closed,omitempty"`  // why the environment is closed: its windows, a freeze or a hold
+	Closure *Closure   `json:"closure,omitempty"` // why the environment is closed, in structured form
+	Until   *time.Time `json:"until,omitempty"`   // when the environment next opens or closes, if known
 	Holds   []HoldView `json:"holds,omitempty"`   // the active holds, oldest first
 
 	Description string            `json:"description,omitempty"` // description from its definition
@@ -927,16 +931,16 @@ type EnvironmentView struct {
 	Kept     string          `json:"kept,omitempty"`   // why `holder` still has the lock although it has ended. A user must check the environment and unlock it
 	May      []string        `json:"may,omitempty"`    // the actions that the caller may perform: hold, free
 
-	Live []ArtifactView `json:"live,omitempty"` // every artifact that is live there
+	Live []ArtifactView `json:"live,omitempty"` // every artifact that is live in the environment
 	// Behind compares the environment with each one that it promotes from.
 	Behind     []EnvironmentComparison `json:"behind,omitempty"`
-	RestartDue bool                    `json:"restartDue,omitempty"` // its target, config or secret references changed after the last deployment
+	RestartDue bool                    `json:"restartDue,omitempty"` // whether the target, config or secret references changed after the last deployment
 }
 
 // FreezeView is a period during which an environment accepts no deployments.
 type FreezeView struct {
-	From   time.Time `json:"from"`             // when it starts
-	To     time.Time `json:"to"`               // when it ends
+	From   time.Time `json:"from"`             // when the freeze starts
+	To     time.Time `json:"to"`               // when the freeze ends
 	Reason string    `json:"reason,omitempty"` // the reason for the freeze
 }
 
@@ -956,14 +960,14 @@ type History struct {
 // DeploymentView is a deployment to an environment. Details that are no longer known
 // are omitted.
 type DeploymentView struct {
-	At         time.Time `json:"at"`       // when it went live
+	At         time.Time `json:"at"`       // when the deployment went live
 	Artifact   string    `json:"artifact"` // the deployed artifact; empty if the environment was stopped
 	URL        string    `json:"url,omitempty"`
-	Commit     string    `json:"commit,omitempty"`     // the commit that it was built from
+	Commit     string    `json:"commit,omitempty"`     // the commit that the artifact was built from
 	Repository string    `json:"repository,omitempty"` // the repository of that commit
-	Run        string    `json:"run"`                  // ID of the run that deployed it
+	Run        string    `json:"run"`                  // ID of the run that made the deployment
 	Workflow   string    `json:"workflow,omitempty"`
-	State      string    `json:"state,omitempty"` // the state that deployed it; a retry from that state restores it
+	State      string    `json:"state,omitempty"` // the state that made the deployment; a retry from that state restores it
 	Title      string    `json:"title,omitempty"`
 	StartedBy  string    `json:"startedBy,omitempty"`  // who started the run
 	Authors    []string  `json:"authors,omitempty"`    // authors of the change, if known
@@ -976,10 +980,10 @@ type DeploymentView struct {
 	Kind      string         `json:"kind,omitempty"`      // deploy, rollback, restart or stop
 	Status    string         `json:"status,omitempty"`    // inProgress, live, replaced, rolledBack or failed
 	Artifacts []ArtifactView `json:"artifacts,omitempty"` // all of its artifacts; artifact is the first one
-	StartedAt *time.Time     `json:"startedAt,omitempty"` // when a worker started it
-	EndedAt   *time.Time     `json:"endedAt,omitempty"`   // when it failed, or was replaced or rolled back
+	StartedAt *time.Time     `json:"startedAt,omitempty"` // when a worker started the deployment
+	EndedAt   *time.Time     `json:"endedAt,omitempty"`   // when the deployment failed, or was replaced or rolled back
 	EndedBy   string         `json:"endedBy,omitempty"`   // ID of the run that replaced it or rolled it back
-	Served    bool           `json:"served,omitempty"`    // it served or interrupted traffic
+	Served    bool           `json:"served,omitempty"`    // whether the deployment served or interrupted traffic
 	Restores  string         `json:"restores,omitempty"`  // for a rollback or restart, the ID of the deployment that first made this version live
 	Order     string         `json:"order,omitempty"`     // older for a downgrade; unknown if its commit could not be ordered against the one that it replaced
 	Marks     []MarkView     `json:"marks,omitempty"`     // marks that keep its artifacts out of this environment
@@ -989,8 +993,8 @@ type DeploymentView struct {
 type StopEnvironment struct {
 	ID          string `json:"id" validate:"required,max=100"`
 	Environment string `json:"environment" validate:"required"`
-	Remove      bool   `json:"remove,omitempty"`                     // also delete its files
-	Reason      string `json:"reason,omitempty" validate:"max=2000"` // recorded with the run
+	Remove      bool   `json:"remove,omitempty"`                     // also delete the application's files
+	Reason      string `json:"reason,omitempty" validate:"max=2000"` // the reason for stopping, which is recorded with the run
 }
 
 // TopicDeployed is the topic on which workers serve application logs. The request is
@@ -1012,7 +1016,7 @@ type DeployedOutput struct {
 
 // DeployedChunk is a chunk of one instance's logs.
 type DeployedChunk struct {
-	Instance string `json:"instance"` // the instance that wrote it
+	Instance string `json:"instance"` // the instance that wrote the text
 	Text     string `json:"text"`     // the log text
 }
 
@@ -1022,7 +1026,7 @@ type HoldView struct {
 	By     string     `json:"by"`               // the user who placed the hold
 	Reason string     `json:"reason,omitempty"` // the reason for the hold
 	At     time.Time  `json:"at"`
-	Until  *time.Time `json:"until,omitempty"` // when it expires; omitted if it lasts until it is removed
+	Until  *time.Time `json:"until,omitempty"` // when the hold expires; omitted if it lasts until it is removed
 }
 
 // FreeEnvironment unlocks an environment whose lock is held by a run that ended with
@@ -1030,7 +1034,7 @@ type HoldView struct {
 type FreeEnvironment struct {
 	ID          string `json:"id" validate:"required,max=100"`
 	Environment string `json:"environment" validate:"required"`
-	Reason      string `json:"reason,omitempty" validate:"max=2000"` // recorded with the unlock
+	Reason      string `json:"reason,omitempty" validate:"max=2000"` // the reason for unlocking, which is recorded
 }
 
 // AddPrincipal creates a credential.
@@ -1075,7 +1079,7 @@ type RevokePrincipal struct {
 
 // Revoked is the response to RevokePrincipal.
 type Revoked struct {
-	Left []string `json:"left,omitempty"` // remaining steps to take elsewhere
+	Left []string `json:"left,omitempty"` // manual steps that remain to be done outside Penstock
 }
 
 // Principals lists credentials, without their secrets.

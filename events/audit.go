@@ -81,7 +81,7 @@ type Change struct {
 	ID          string     `json:"id"`                    // ID of the change: the ID of the run or the environment, and a number
 	Kind        string     `json:"kind"`                  // deploy, undo, stop, remove, task, hold, unhold, free, release, flagOff or flagOn
 	Environment string     `json:"environment,omitempty"` // the environment; omitted for a task without one
-	At          time.Time  `json:"at"`                    // when it started
+	At          time.Time  `json:"at"`                    // when the change started
 	EndedAt     *time.Time `json:"endedAt,omitempty"`
 	Result      string     `json:"result,omitempty"` // the outcome of the work, or undone; omitted while it is in progress
 	// The following fields describe a user's command.
@@ -105,14 +105,14 @@ type Change struct {
 	Cause     *Cause     `json:"cause,omitempty"`    // the event that started the run
 	Parent    string     `json:"parent,omitempty"`   // ID of the parent run
 	Again     *Again     `json:"again,omitempty"`    // set if the run had ended and was retried for this change
-	Rollback  bool       `json:"rollback,omitempty"` // whether it restored a version that another run had replaced
-	Restart   bool       `json:"restart,omitempty"`  // whether it deployed the live version again
+	Rollback  bool       `json:"rollback,omitempty"` // whether the run restored a version that another run had replaced
+	Restart   bool       `json:"restart,omitempty"`  // whether the run deployed the live version again
 
 	Repository string   `json:"repository,omitempty"` // the repository of the commit
 	Commit     string   `json:"commit,omitempty"`     // the commit that the artifact was built from
 	Authors    []string `json:"authors,omitempty"`    // authors of the change, if known
 	Artifact   string   `json:"artifact,omitempty"`   // the deployed artifact
-	Previous   string   `json:"previous,omitempty"`   // the artifact that it replaced
+	Previous   string   `json:"previous,omitempty"`   // the artifact that was replaced
 	URL        string   `json:"url,omitempty"`
 	Work       []Work   `json:"work,omitempty"` // the tasks of the change
 
@@ -195,7 +195,7 @@ type DefinitionVersion struct {
 	Digest string     `json:"digest"` // content digest, as sha256:HEX
 	Since  *time.Time `json:"since,omitempty"`
 	Until  *time.Time `json:"until,omitempty"`  // when it was deactivated; omitted while it is active
-	By     string     `json:"by,omitempty"`     // who applied it
+	By     string     `json:"by,omitempty"`     // who applied this version
 	Source string     `json:"source,omitempty"` // folder:PATH or a Git URL that the server watches, or apply:NAME
 	Commit string     `json:"commit,omitempty"` // the newest commit of the source at the time
 	Author string     `json:"author,omitempty"` // email address of that commit's author, or the user who applied it

@@ -84,11 +84,11 @@ type CommitAncestry struct {
 	// Depth is the number of commits that are reachable from the commit, including
 	// itself. It is 0 if the history is incomplete.
 	Depth int `json:"depth,omitempty"`
-	// Behind lists the commits of the input running that strictly descend from the
-	// built commit, each with the number of commits that it adds.
+	// Behind lists the commits in the build's "running" input that are strict
+	// descendants of the built commit, each with the number of commits that it adds.
 	Behind map[string]int `json:"behind,omitempty"`
-	// Ahead lists the commits of the input running that are strict ancestors of the
-	// built commit, each with the number of commits that it lacks.
+	// Ahead lists the commits in the build's "running" input that are strict ancestors
+	// of the built commit, each with the number of commits that it lacks.
 	Ahead map[string]int `json:"ahead,omitempty"`
 }
 
@@ -97,14 +97,14 @@ const FactCommitTimes = "commitTimes"
 
 // CommitTimes has the times and parents of the newest commits of a build, for DORA
 // lead time. Position 0 is the built commit, and position n is the nth commit of
-// CommitAncestry.Ancestors. The lists end with the last commit that is new to a
-// commit of the input running.
+// CommitAncestry.Ancestors. The lists end with the last commit that is missing from
+// one of the deployed commits in the build's "running" input.
 type CommitTimes struct {
 	Times   []int64 `json:"times"`   // committer times in Unix seconds; 0 if unknown
 	Parents [][]int `json:"parents"` // positions of each commit's parents; -1 for one that is not among the ancestors
 }
 
-// FactLabelCommit is the fact in which an image task without a repository reports
-// the commit that the image's label or the task's input names. Nothing has verified
-// it, so it is only displayed.
+// FactLabelCommit is the fact in which an image task without a repository reports a
+// commit, taken from the image's label or the task's input. The commit is not
+// verified, so it is used only for display.
 const FactLabelCommit = "labelCommit"

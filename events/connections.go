@@ -39,7 +39,7 @@ type ConnectionSet struct {
 	Secret string `json:"secret,omitempty"`
 	// Enter lists the values to enter at the service to create the webhook manually.
 	Enter []FormField `json:"enter,omitempty"`
-	Page  string      `json:"page,omitempty"` // the page on which to enter them
+	Page  string      `json:"page,omitempty"` // the page of the service on which to enter the values
 	// Webhook describes the webhook that the server created automatically.
 	Webhook *WebhookMade `json:"webhook,omitempty"`
 	Warning string       `json:"warning,omitempty"` // why the service may be unable to reach the server
@@ -71,7 +71,7 @@ type RemoveConnection struct {
 
 // ConnectionRemoved is the result of removing a connection.
 type ConnectionRemoved struct {
-	Left []string `json:"left,omitempty"` // remaining steps to take elsewhere
+	Left []string `json:"left,omitempty"` // manual steps that remain to be done outside Penstock
 }
 
 // Connections lists connections, without their secrets.
@@ -88,7 +88,7 @@ type ConnectionView struct {
 	Repositories []string  `json:"repositories,omitempty"` // the repositories in which the server has created a webhook
 	Secrets      []string  `json:"secrets,omitempty"`      // names of its secrets
 	NoComments   bool      `json:"noComments,omitempty"`   // whether comments on merge requests are disabled
-	By           string    `json:"by"`                     // who created or last changed it
+	By           string    `json:"by"`                     // who created or last changed the connection
 	At           time.Time `json:"at"`
 	ReceivedAt   time.Time `json:"receivedAt,omitzero"` // when the last delivery was received, accurate to a minute
 	// Problems are the current failures of the connection.

@@ -33,8 +33,8 @@ type FlagPlaceView struct {
 	Environment string     `json:"environment"`
 	Share       int        `json:"share"`                // percentage of users who get the released variant, unless the flag is off
 	Since       *time.Time `json:"since,omitempty"`      // when a run set that percentage; omitted if it comes from the definition
-	Run         string     `json:"run,omitempty"`        // ID of the run that released it
-	Holder      string     `json:"holder,omitempty"`     // ID of the run that is releasing it now
+	Run         string     `json:"run,omitempty"`        // ID of the run that released the flag
+	Holder      string     `json:"holder,omitempty"`     // ID of the run that is releasing the flag now
 	Unfinished  bool       `json:"unfinished,omitempty"` // whether that run ended without finishing the release, so that the flag must be unlocked
 	Off         *FlagOff   `json:"off,omitempty"`        // set if the flag is turned off, in which case all users get the default
 	May         []string   `json:"may,omitempty"`        // the actions that the caller may perform: off or on
@@ -52,7 +52,7 @@ type SwitchFlag struct {
 	ID          string `json:"id" validate:"required,max=100"`
 	Flag        string `json:"flag" validate:"required,max=200"`
 	Environment string `json:"environment" validate:"required,max=200"` // name of the environment
-	Reason      string `json:"reason,omitempty" validate:"max=2000"`    // recorded, and shown to users who try to release the flag
+	Reason      string `json:"reason,omitempty" validate:"max=2000"`    // the reason for the change, which is recorded and shown to users who try to release the flag
 }
 
 // EvalFlag evaluates a flag for a user.

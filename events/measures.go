@@ -87,7 +87,7 @@ type Span struct {
 type TimeSpent struct {
 	Workflow    string `json:"workflow"`
 	State       string `json:"state"`
-	Environment string `json:"environment,omitempty"` // the environment concerned
+	Environment string `json:"environment,omitempty"` // the environment that the time was spent on
 	People      Span   `json:"people"`                // waiting for users
 	Queue       Span   `json:"queue"`                 // waiting for locks, windows, holds, rules, timers or workers
 	Tasks       Span   `json:"tasks"`                 // running tasks
@@ -95,7 +95,7 @@ type TimeSpent struct {
 
 // Wait is the time that runs spent waiting for one thing.
 type Wait struct {
-	Environment string `json:"environment,omitempty"` // the environment concerned
+	Environment string `json:"environment,omitempty"` // the environment that the runs waited for
 	What        string `json:"what"`                  // what the runs waited for, with the same values as WaitReason.What
 	Kind        string `json:"kind"`                  // people or queue
 	Span

@@ -18,8 +18,8 @@ const (
 const (
 	DeploymentInProgress = "inProgress"
 	DeploymentLive       = "live"
-	DeploymentReplaced   = "replaced"   // by a later deployment
-	DeploymentRolledBack = "rolledBack" // by a user or by its workflow
+	DeploymentReplaced   = "replaced"   // replaced by a later deployment
+	DeploymentRolledBack = "rolledBack" // rolled back by a user or by its workflow
 	DeploymentFailed     = "failed"
 )
 
@@ -57,7 +57,7 @@ type RollbackEnvironment struct {
 	To          string `json:"to,omitempty" validate:"max=200"`      // ID, or ID prefix, of a deployment or of its run. Default: the previous version
 	Expect      string `json:"expect,omitempty" validate:"max=200"`  // ID of the plan that was shown. The request is rejected if the plan has changed
 	Hold        bool   `json:"hold,omitempty"`                       // also hold the environment, so that only this rollback enters it
-	Reason      string `json:"reason,omitempty" validate:"max=2000"` // recorded with the run
+	Reason      string `json:"reason,omitempty" validate:"max=2000"` // the reason for the rollback, which is recorded with the run
 	// Secrets are the secret inputs that the deployment reads, by name.
 	Secrets map[string]string `json:"secrets,omitempty"`
 }
@@ -67,7 +67,7 @@ type RollbackEnvironment struct {
 type RestartEnvironment struct {
 	ID          string `json:"id" validate:"required,max=100"`
 	Environment string `json:"environment" validate:"required"`
-	Reason      string `json:"reason,omitempty" validate:"max=2000"` // recorded with the run
+	Reason      string `json:"reason,omitempty" validate:"max=2000"` // the reason for the restart, which is recorded with the run
 	// Secrets are the secret inputs that the deployment reads, by name.
 	Secrets map[string]string `json:"secrets,omitempty"`
 }
@@ -75,7 +75,7 @@ type RestartEnvironment struct {
 // Redeployment is a rollback or restart that has started.
 type Redeployment struct {
 	Run  RunView      `json:"run"`  // the new run
-	Plan RollbackPlan `json:"plan"` // what it does. The response to a repeated request has only the environment and the two versions
+	Plan RollbackPlan `json:"plan"` // what the run does. The response to a repeated request has only the environment and the two versions
 }
 
 // RollbackPlan summarizes a rollback or restart.
@@ -91,18 +91,19 @@ type RollbackPlan struct {
 	// CommitsRemoved is the number of commits that the environment loses. It is missing if that is unknown.
 	CommitsRemoved *int     `json:"commitsRemoved,omitempty"`
 	Commits        []Commit `json:"commits,omitempty"` // the removed commits that are known, newest first
-	// Tasks ran in the environment after the target version and are not undone, such as migrations. Oldest first.
+	// Tasks are the tasks, such as migrations, that ran in the environment after the
+	// target version and that the rollback does not undo. They are listed oldest first.
 	Tasks []EnvironmentTask `json:"tasks,omitempty"`
 	// TasksIncomplete is true if more tasks may have run than are listed.
 	TasksIncomplete bool `json:"tasksIncomplete,omitempty"`
-	// Approvals are still needed before the version is deployed.
+	// Approvals are the approvals that are still needed before the version is deployed.
 	Approvals []PlannedApproval `json:"approvals,omitempty"`
 	Expedited bool              `json:"expedited,omitempty"` // the caller's role skips approvals and windows, and another person must review that
 	Cancels   string            `json:"cancels,omitempty"`   // ID of the run whose canary is canceled
 	Secrets   []string          `json:"secrets,omitempty"`   // names of the secret inputs to provide again
-	Blockers  []string          `json:"blockers,omitempty"`  // what else it would wait for, one sentence each: a window, hold, rule or lock
-	Warnings  []string          `json:"warnings,omitempty"`  // what to consider first, one sentence each
-	MayHold   bool              `json:"mayHold,omitempty"`   // the caller may hold the environment
+	Blockers  []string          `json:"blockers,omitempty"`  // what the run would wait for besides approvals, one sentence each: a window, hold, rule or lock
+	Warnings  []string          `json:"warnings,omitempty"`  // warnings to consider before continuing, one sentence each
+	MayHold   bool              `json:"mayHold,omitempty"`   // whether the caller may place a hold on the environment
 }
 
 // EnvironmentTask is a task other than a deployment that may have changed an environment.
@@ -110,13 +111,13 @@ type EnvironmentTask struct {
 	Run   string    `json:"run"`   // ID of its run
 	State string    `json:"state"` // path of its state
 	Kind  string    `json:"kind"`  // its task kind
-	At    time.Time `json:"at"`    // when it started
+	At    time.Time `json:"at"`    // when the task started
 }
 
 // PlannedApproval is an approval that a rollback or restart will request.
 type PlannedApproval struct {
-	State   string   `json:"state"`         // the state that requests it
-	Missing []string `json:"missing"`       // what it needs, such as "needs 2 approvals from release-manager"
+	State   string   `json:"state"`         // the state that requests the approval
+	Missing []string `json:"missing"`       // what the approval needs, such as "needs 2 approvals from release-manager"
 	Can     []string `json:"can,omitempty"` // who can approve, for display
 	// People lists every known user and group, and whether each can approve.
 	People []PersonView `json:"people,omitempty"`
@@ -124,10 +125,10 @@ type PlannedApproval struct {
 
 // ArtifactView is one artifact of a version.
 type ArtifactView struct {
-	Name       string `json:"name,omitempty"` // its key under artifacts; missing for a deployment with artifact
+	Name       string `json:"name,omitempty"` // the artifact's key in the deployment's `artifacts` field; omitted if the deployment uses the single `artifact` field
 	Artifact   string `json:"artifact"`       // a digest, or an image with its digest
 	Repository string `json:"repository,omitempty"`
-	Commit     string `json:"commit,omitempty"` // the commit that it was built from
+	Commit     string `json:"commit,omitempty"` // the commit that the artifact was built from
 	Branch     string `json:"branch,omitempty"` // the branch that had the commit
 }
 
@@ -154,7 +155,7 @@ const (
 
 // ArtifactComparison compares one artifact in two environments.
 type ArtifactComparison struct {
-	Name     string        `json:"name,omitempty"`    // its key under artifacts
+	Name     string        `json:"name,omitempty"`    // the artifact's key in the deployment's `artifacts` field
 	Here     *ArtifactView `json:"here,omitempty"`    // what is live in the environment
 	There    *ArtifactView `json:"there,omitempty"`   // what is live in the other environment
 	Relation string        `json:"relation"`          // how the environment relates to the other one: same, behind, ahead or unknown
@@ -166,14 +167,14 @@ type ArtifactComparison struct {
 type MarkArtifact struct {
 	ID       string `json:"id" validate:"required,max=100"`
 	Artifact string `json:"artifact" validate:"required,max=1000"` // a digest, an image with its digest, or the first 12 or more digits of a digest that was deployed
-	Reason   string `json:"reason" validate:"required,max=2000"`   // shown to everyone who tries to deploy it
+	Reason   string `json:"reason" validate:"required,max=2000"`   // why the artifact is bad; shown to everyone who tries to deploy it
 }
 
 // UnmarkArtifact clears the marks of an artifact that the caller's permission covers.
 type UnmarkArtifact struct {
 	ID       string `json:"id" validate:"required,max=100"`
 	Artifact string `json:"artifact" validate:"required,max=1000"` // a digest, an image with its digest, or the first 12 or more digits of a marked digest
-	Reason   string `json:"reason,omitempty" validate:"max=2000"`  // recorded in the audit log
+	Reason   string `json:"reason,omitempty" validate:"max=2000"`  // why the marks are cleared; recorded in the audit log
 }
 
 // ArtifactMarks lists the artifacts that are marked as bad.
@@ -183,9 +184,9 @@ type ArtifactMarks struct {
 
 // MarkView is a mark on a bad artifact.
 type MarkView struct {
-	Artifact     string    `json:"artifact"` // its digest
-	By           string    `json:"by"`       // who marked it
+	Artifact     string    `json:"artifact"` // digest of the artifact
+	By           string    `json:"by"`       // who marked the artifact
 	Reason       string    `json:"reason"`
 	At           time.Time `json:"at"`
-	Environments []string  `json:"environments,omitempty"` // the environments that it cannot enter; missing for all of them
+	Environments []string  `json:"environments,omitempty"` // the environments that the artifact cannot be deployed to; omitted if the mark applies to all environments
 }

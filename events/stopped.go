@@ -6,9 +6,10 @@ import (
 	"strings"
 )
 
-// Cause returns the reason for the stop without the prefixes that a checkpoint stores
-// with it. It is the only decoder of that text. The server applies it, so a client
-// needs it only for the responses of an older server.
+// Cause returns the reason that the partition stopped, without the prefixes that its
+// checkpoint stores with the reason. No other function parses those prefixes. A
+// current server already removes them, so a client needs Cause only for the
+// responses of an older server.
 func (p StoppedPartition) Cause() string {
 	reason := strings.TrimPrefix(p.Reason, fmt.Sprintf("partition %d: ", p.Partition))
 	return strings.TrimPrefix(reason, "the partition is stopped: ")
@@ -20,7 +21,7 @@ func StoppedLines(list []StoppedPartition) []string {
 	var reasons []string
 	partitions := map[string][]int{}
 	for _, p := range list {
-		reason := p.Cause() // an older server sends the stored text
+		reason := p.Cause() // an older server sends the reason with its stored prefixes
 		if partitions[reason] == nil {
 			reasons = append(reasons, reason)
 		}

@@ -138,7 +138,7 @@ func LogPartition(subject string) int {
 	number, _, _ := strings.Cut(rest, ".")
 	partition, err := strconv.Atoi(number)
 	if err != nil {
-		return -1 // a foreign message in the stream
+		return -1 // Penstock did not write this subject
 	}
 	return partition
 }

@@ -73,7 +73,8 @@ type Task struct {
 	// Redeploy is KindRollback or KindRestart for a deployment of a version that
 	// was live before. It must not run migrations or other one-time jobs.
 	Redeploy string `json:"redeploy,omitempty"`
-	// Environment is set for a task that uses one.
+	// Environment is the environment that the task works in, or nil if the task has
+	// none.
 	Environment *TaskEnvironment `json:"environment,omitempty"`
 	// Fence orders the changes to a target. A target rejects a task whose fence is lower
 	// than the highest that it has seen.
@@ -251,7 +252,7 @@ type Chunk struct {
 // Statuses of an Answer.
 const (
 	StatusApplied = "applied" // the request was recorded
-	StatusAlready = "already" // a duplicate of the request in version Record
+	StatusAlready = "already" // the request is a duplicate of the one recorded at version Answer.Record
 	StatusRefused = "refused" // recorded as rejected, for Reason; do not retry
 	StatusStale   = "stale"   // the request refers to something that is no longer current; do not retry
 	StatusBusy    = "busy"    // not recorded; retry after RetryAfter

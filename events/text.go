@@ -104,7 +104,7 @@ func hasLongNumber(p []byte) bool {
 const maxExactInteger = 1 << 53
 
 func convertNumber(n json.Number) any {
-	whole, rest, _ := strings.Cut(n.String(), ".") // 17.0 is 17
+	whole, rest, _ := strings.Cut(n.String(), ".") // treat a number such as 17.0 as an integer
 	if i, err := strconv.ParseInt(whole, 10, 64); err == nil && strings.Trim(rest, "0") == "" && (i > maxExactInteger || i < -maxExactInteger) {
 		return i
 	}

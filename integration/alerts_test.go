@@ -72,9 +72,9 @@ var healthySeries = map[string]string{
 	`penstock_runs_ended_total{instance="a", outcome="succeeded"}`:        "0+1x100",
 	`penstock_notifications_failed_total{instance="a"}`:                   "0+0x100",
 	`penstock_tasks_queued_oldest_seconds{kind="test", workers="busy"}`:   "100+0x100",
-	`penstock_kind_workers{instance="a", kind="scan"}`:                    "0+0x100", // no task of this kind is queued
+	`penstock_kind_workers{instance="a", kind="scan"}`:                    "0+0x100", // having no workers is healthy, because no task of this kind is queued
 	`penstock_runs_held{instance="a"}`:                                    "0+0x100",
-	`penstock_approvals_oldest_seconds{instance="a"}`:                     "230400+0x100", // since Friday evening
+	`penstock_approvals_oldest_seconds{instance="a"}`:                     "230400+0x100", // an approval that has been open over a weekend must not fire an alert
 	`penstock_runs_waiting_oldest_seconds{instance="a"}`:                  "9000000+0x100",
 	`penstock_credentials_ending{instance="a", kind="user"}`:              "0+0x100",
 	`penstock_reviews_late{instance="a"}`:                                 "0+0x100",
@@ -204,7 +204,7 @@ scrape_configs: [{job_name: penstock, static_configs: [{targets: [%q]}]}]
 	requireNoError(t, cmd.Start())
 	t.Cleanup(func() {
 		stop()
-		_ = cmd.Wait() // it was killed
+		_ = cmd.Wait() // ignore the error, because the process was killed
 		if t.Failed() {
 			t.Logf("prometheus said:\n%s", log)
 		}
@@ -288,7 +288,7 @@ func TestPrometheus_MonitorsEngine(t *testing.T) {
 		_, err := admin.Request(t.Context(), verb, request, nil)
 		requireNoError(t, err)
 	}
-	ask(events.VerbStart, events.StartRun{ID: "s", Workflow: "road"}) // no worker handles its task
+	ask(events.VerbStart, events.StartRun{ID: "s", Workflow: "road"}) // the run stays queued, because no worker handles its task
 	for i := range 5 {
 		ask(events.VerbStart, events.StartRun{ID: fmt.Sprint(i), Workflow: "failing"})
 	}
@@ -322,7 +322,7 @@ func (p *prometheus) checkDashboard() {
 			}
 			found = found || len(series) > 0
 		}
-		if !found && panel.Title != "How long the oldest task has waited" { // no task is waiting
+		if !found && panel.Title != "How long the oldest task has waited" { // this panel is empty because no task is waiting
 			p.t.Errorf("%s shows nothing", panel.Title)
 		}
 	}

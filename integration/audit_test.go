@@ -75,11 +75,11 @@ func TestAuditGuide_CommandsWork(t *testing.T) {
 	for _, m := range commands {
 		command := regexp.MustCompile(`2026-\d\d-\d\d`).ReplaceAllString(m[1], day)
 		command = strings.NewReplacer("RUN", run.ID, "DIGEST", strings.TrimPrefix(before.Digest, "sha256:")[:12]).Replace(command)
-		if strings.Contains(command, "--at") { // a bare date means the end of that day, after the rule was changed
+		if strings.Contains(command, "--at") { // use an exact time, because a bare date means the end of the day, when the rule had already changed
 			command = strings.Replace(command, "--at "+day, "--at "+before.Since.Format(time.RFC3339Nano), 1)
 		}
 		if strings.Contains(command, "auth user add") {
-			continue // already run above
+			continue // the test has already added this user
 		}
 		if !strings.Contains(command, "auth list") {
 			command += " --credential aino.json"

@@ -333,7 +333,7 @@ func TestInvalidEvents_AreRejectedWithReason(t *testing.T) {
 	}
 	b.assertStillWorks(t)
 
-	// The client library rejects these before sending anything.
+	// The client library rejects the following invalid events without sending them.
 	ctx := t.Context()
 	for _, c := range []struct {
 		e   events.Event
@@ -389,7 +389,8 @@ func TestInvalidResults_FailTaskWithReason(t *testing.T) {
 	b.assertStillWorks(t)
 }
 
-// This test drives the worker protocol directly.
+// Workers that violate the task protocol must not be able to affect a run. The test
+// sends the protocol's requests directly instead of running a worker.
 func TestMisbehavingWorkers_CannotAffectRun(t *testing.T) {
 	t.Parallel()
 	s := newServer(t, serverConfig{Heartbeat: 200 * time.Millisecond, HeartbeatLimit: 2 * time.Second}, rolesYAML+taskKindsYAML+badInputDefinitions)
@@ -424,7 +425,7 @@ func TestMisbehavingWorkers_CannotAffectRun(t *testing.T) {
 			t.Errorf("a foreign result was %s (%v), want %s", a.Status, err, status)
 		}
 	}
-	claim(liar, "a", events.StatusStale) // same worker name, different principal
+	claim(liar, "a", events.StatusStale) // another principal cannot act on the attempt by using the same worker name
 	claim(liar, "local/a", events.StatusStale)
 	claim(honest, "b", events.StatusStale)
 	if a, err := b.request(liar, events.VerbAttemptStart, events.StartRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil); err == nil || a.Status != events.StatusRefused {
@@ -465,7 +466,7 @@ func TestMisbehavingWorkers_CannotAffectRun(t *testing.T) {
 	for b.getRun(run).Status != "done" {
 		_, err := b.request(honest, events.VerbAttemptHeartbeat, events.HeartbeatRequest{Task: m.Task.ID, Run: run, Worker: "a"}, nil)
 		requireNoError(t, err)
-		time.Sleep(50 * time.Millisecond) // as heartbeats come
+		time.Sleep(50 * time.Millisecond) // simulate the interval between heartbeats
 	}
 	if v := b.getRun(run); v.Outcome != events.Failed || v.Path[0].Outcome != events.TimedOut {
 		t.Errorf("a worker that hangs: the run ended %s, its task %s", v.Outcome, v.Path[0].Outcome)
@@ -624,7 +625,7 @@ func TestInvalidVotes_AreRejectedAndRecorded(t *testing.T) {
 	b.mustRequest(b.marta, events.VerbStart, events.StartRun{ID: "own", Workflow: "guarded"}, &own)
 	b.assertRejected(t, b.marta, events.VerbDecide, decide(own.ID, b.waitForApprovalRequest(own.ID)), events.CodeDenied, "marta started this run")
 
-	// The approval expires without a vote.
+	// An approval that nobody decides on expires.
 	var brief events.RunView
 	b.mustRequest(b.marta, events.VerbStart, events.StartRun{ID: "brief", Workflow: "brief"}, &brief)
 	shown := pendingApproval(brief).Content
@@ -715,8 +716,8 @@ spec:
 	b.assertRejected(t, b.marta, events.VerbApply, events.Apply{ID: "x", Files: []events.SourceFile{{Name: "a.yaml", Content: wf("mine", "true")}}},
 		events.CodeDenied, "permission denied for marta: no permission gives marta definitions.apply")
 
-	// The watched directory behaves the same: the invalid file is reported, and the rest
-	// is applied.
+	// In the watched directory, too, an invalid file is reported and the valid files are
+	// applied.
 	requireNoError(t, os.WriteFile(filepath.Join(b.server.config.Workflows, "late.yaml"), []byte(wf("late", "one.size > 0")), 0o600))
 	requireNoError(t, os.WriteFile(filepath.Join(b.server.config.Workflows, "worse.yaml"), []byte("{{{"), 0o600))
 	eventually(t, "the new file counts", func() (bool, error) {
@@ -760,7 +761,8 @@ func TestWaitingRuns_SurviveRestartAndDefinitionChange(t *testing.T) {
 	var v events.RunView
 	c.mustRequest(c.marta, events.VerbStart, events.StartRun{ID: "1", Workflow: "hold"}, &v)
 	content := c.waitForApprovalRequest(v.ID)
-	// In the new version, an approval leads to the failed state. Only new runs use it.
+	// Apply a new version of the workflow in which an approval leads to the failed
+	// state. Only new runs use the new version.
 	changed := strings.Replace(workflowsYAML, "next: done\n      onFail: broken\n    done: {final: succeeded}\n    broken: {final: failed}\n`", "", 1)
 	i := strings.Index(changed, "metadata: {name: hold}")
 	changed = changed[:i] + strings.ReplaceAll(changed[i:], "next: done", "next: broken")
@@ -788,7 +790,8 @@ func TestWaitingRuns_SurviveRestartAndDefinitionChange(t *testing.T) {
 	c.verifyRun(newer.ID)
 }
 
-// This test runs the penstock binary.
+// A command that fails under the penstock binary's exec worker must be reported as a
+// failed task.
 func TestWorkerExec_ReportsFailingCommand(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

@@ -187,7 +187,7 @@ func (c *cluster) startContainer(name string, r testcontainers.ContainerRequest,
 	r.HostConfigModifier = func(h *container.HostConfig) {
 		h.CapDrop = []string{"ALL"}
 		h.SecurityOpt = []string{"no-new-privileges:true"}
-		h.RestartPolicy = container.RestartPolicy{Name: container.RestartPolicyUnlessStopped} // as in docker-compose.yml
+		h.RestartPolicy = container.RestartPolicy{Name: container.RestartPolicyUnlessStopped} // use the same restart policy as docker-compose.yml
 		for _, port := range natsPort {
 			h.PortBindings = dockernet.PortMap{dockernet.MustParsePort("4222/tcp"): {{HostPort: port}}, dockernet.MustParsePort("8222/tcp"): {{}}}
 		}
@@ -234,7 +234,7 @@ func (c *cluster) restart(n *node) {
 func (c *cluster) pause(n *node, d time.Duration) {
 	_, err := c.docker.ContainerPause(c.t.Context(), n.id, moby.ContainerPauseOptions{})
 	c.checkFaultError(n, "pause", err)
-	time.Sleep(d) // the duration is part of the fault
+	time.Sleep(d) // keep the container paused for the length of the fault
 	_, err = c.docker.ContainerUnpause(c.t.Context(), n.id, moby.ContainerUnpauseOptions{})
 	c.checkFaultError(n, "unpause", err)
 }
@@ -243,7 +243,7 @@ func (c *cluster) pause(n *node, d time.Duration) {
 func (c *cluster) disconnectFor(n *node, networkName string, d time.Duration, aliases ...string) {
 	_, err := c.docker.NetworkDisconnect(c.t.Context(), networkName, moby.NetworkDisconnectOptions{Container: n.id, Force: true})
 	c.checkFaultError(n, "disconnect", err)
-	time.Sleep(d) // the duration is part of the fault
+	time.Sleep(d) // keep the container disconnected for the length of the fault
 	_, err = c.docker.NetworkConnect(c.t.Context(), networkName, moby.NetworkConnectOptions{Container: n.id, EndpointConfig: &dockernet.EndpointSettings{Aliases: aliases}})
 	c.checkFaultError(n, "connect", err)
 }
@@ -315,8 +315,8 @@ func (c *cluster) measureTakeover(p *client, n int, fault func()) time.Duration 
 	return time.Since(began)
 }
 
-// checkLedger compares the stored records with the ledger, like the client method of
-// the same name.
+// checkLedger compares the stored records with the ledger of task executions. It is
+// the cluster's counterpart of client.checkLedger.
 func (c *cluster) checkLedger(p *client) {
 	c.t.Helper()
 	unclear := 0
@@ -390,7 +390,7 @@ func TestCluster_SurvivesFaultsWithoutDataLoss(t *testing.T) {
 			time.Sleep(time.Duration(random.IntN(2000)) * time.Millisecond) // inject the fault at a random time
 			faults <- c.injectFault(random.IntN(7), random.IntN(3))
 		}
-		for _, n := range append(append([]*node{}, c.nats...), c.engines...) { // rolling restart
+		for _, n := range append(append([]*node{}, c.nats...), c.engines...) { // restart every NATS server and engine, one at a time
 			c.restart(n)
 			time.Sleep(time.Second) // stagger the restarts
 		}
@@ -420,7 +420,7 @@ func (c *cluster) injectFault(kind, index int) string {
 		c.pause(n, 8*time.Second)
 		return n.name + " paused"
 	case 3:
-		c.pause(e, 10*time.Second) // longer than the other engines wait for its heartbeat
+		c.pause(e, 10*time.Second) // pause for longer than the heartbeat timeout, so that other engines take over
 		return e.name + " paused"
 	case 4:
 		c.disconnectFor(n, c.routesNetwork, 12*time.Second, n.name+".routes")

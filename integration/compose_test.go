@@ -24,7 +24,7 @@ type composeProject struct {
 	command []string
 	dir     string
 	env     []string
-	// IDs of the runs approved so far
+	// approved holds the IDs of the runs that the test has approved so far.
 	approved []string
 }
 
@@ -201,7 +201,7 @@ func (c *composeProject) startAndApproveRun(ctx context.Context, url string) (ru
 				requireNoError(t, json.Unmarshal(e.Data, &h))
 				switch {
 				case slices.Contains(c.approved, h.Run):
-					continue // event of an earlier run
+					continue // skip the events of earlier runs
 				case e.Type != typ:
 					t.Fatalf("%s was told, want %s", e.Type, typ)
 				}

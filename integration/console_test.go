@@ -259,7 +259,8 @@ func TestConsole_StartWatchAndApproveRun(t *testing.T) {
 
 	marta.signIn("/workflows/release")
 
-	// The page updates without a reload, which would clear window.mark.
+	// Check that the page updates without reloading. The test sets window.mark, which a
+	// reload would clear.
 	ana.signIn("/runs/new?workflow=release")
 	ana.runActions(chromedp.SendKeys(chromedp.ID("in-change"), "prices\r"))
 	ana.waitFor("/^.runs.(?!new)/.test(location.pathname) && (window.mark = true)")
@@ -282,7 +283,7 @@ func TestConsole_StartWatchAndApproveRun(t *testing.T) {
 	marta.click("button[value=approve]")
 	marta.click(".sent button[value=withdraw]")
 	marta.click("button[value=approve]")
-	marta.waitFor("/the told task/.test(document.querySelector('.say strong').textContent)") // after the 10-second undo delay
+	marta.waitFor("/the told task/.test(document.querySelector('.say strong').textContent)") // the approval takes effect after the 10-second undo delay
 
 	// Changes made while the page is disconnected appear after it reconnects.
 	ana.waitFor("window.mark = true")
@@ -352,9 +353,9 @@ func TestConsole_RollbackNeedsSecondApprover(t *testing.T) {
 	ana.waitForText("prices are wrong")
 	ana.click("button[value=approve]")
 
-	marta.waitForText("An earlier version is live") // after the 10-second undo delay
+	marta.waitForText("An earlier version is live") // the rollback starts after the 10-second undo delay
 	marta.waitFor("window.mark && /Live.*rollback/s.test(document.querySelector('#history li').innerText)")
-	marta.waitFor("document.getElementById('told').textContent.includes('An earlier version is live')") // for screen readers
+	marta.waitFor("document.getElementById('told').textContent.includes('An earlier version is live')") // the result must also be announced to screen readers
 	if now := d.waitForEvent("environment.deployed", 3); now.Artifact != "one" {
 		t.Errorf("after the rollback %s is deployed", now.Artifact)
 	}

@@ -196,7 +196,7 @@ func (x *damagedStore) checkIntegrity(runs []string) map[int]string {
 		}
 		var verified events.Verification
 		x.mustRequest(x.admin, events.VerbVerify, events.GetRun{Run: run}, &verified)
-		if !verified.OK { // a lost record that is no longer needed; verification reports the gap
+		if !verified.OK { // the run no longer needs the lost record, but verification reports the gap
 			x.t.Logf("run %s: %v", run, verified.Problems)
 			continue
 		}
@@ -212,8 +212,8 @@ func (x *damagedStore) checkRecovery(stopped map[int]string) {
 	x.t.Helper()
 	x.completeNewRun("beside")
 	for _, vp := range slices.Sorted(maps.Keys(stopped)) {
-		// The request may time out. Its retry then fails, because nothing is left to
-		// confirm.
+		// Do not fail on an error here. If the request times out after it took effect, its
+		// retry fails because the partition has already resumed.
 		_, asked := x.request(x.admin, events.VerbNewEpoch, events.NewEpoch{Partition: &vp, Reason: "the disk was replaced", Confirm: true}, nil)
 		eventually(x.t, fmt.Sprintf("partition %d resumes", vp), func() (bool, error) {
 			var still events.Epochs

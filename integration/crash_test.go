@@ -45,12 +45,14 @@ func TestServerKilledAtEveryStep(t *testing.T) {
 			s.start()
 			records := len(c.verifyRun(run)) + len(c.verifyRun(held))
 			assertRanOnce(t, ledger, run, "build", "verify.unit", "verify.lint", "ship", "finally.1")
-			// The final records may be stored after the test gets its response.
+			// Allow one kill fewer than there are records, because the final record may be
+			// stored after the test gets its response.
 			if kills := len(s.config.Killed); at != "record relayed" && kills < records-1 {
 				t.Errorf("%d kills for %d records of the runs alone: the server was not killed at every step", kills, records)
 			}
 			t.Logf("%d records, %d kills", records, len(s.config.Killed))
-			// No task or event of a relayed record was lost, so a new run still succeeds.
+			// Check that the crashes lost no published task or event: a new run must still
+			// succeed.
 			again, _ := c.driveChange("two")
 			if v := c.waitDone(again); v.Outcome != events.Succeeded {
 				t.Errorf("the next run ended %s", v.Outcome)
@@ -91,8 +93,8 @@ spec:
 	s := newServer(t, serverConfig{Heartbeat: 200 * time.Millisecond, HeartbeatLimit: time.Second}, definitions)
 	s.start()
 	c := newClient(s)
-	// These are not parallel subtests, because the server stops when this function
-	// returns.
+	// Use goroutines instead of parallel subtests, because the server stops when this
+	// function returns.
 	done := make(chan func(), len(steps))
 	for i, step := range steps {
 		pool := fmt.Sprintf("p%d", i)

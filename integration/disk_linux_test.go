@@ -47,7 +47,7 @@ func injectFsyncFault(t testing.TB, pid int, inject string) (stop func()) {
 		}
 	}()
 	stop = func() {
-		_ = cmd.Process.Signal(syscall.SIGINT) // detaches; strace may have exited already
+		_ = cmd.Process.Signal(syscall.SIGINT) // SIGINT makes strace detach; it may have exited already
 		_ = cmd.Wait()
 	}
 	t.Cleanup(stop)
@@ -103,7 +103,7 @@ func TestFailingFsync_NothingIsAcknowledged(t *testing.T) {
 		w := spawn(t, "worker", wp)
 		c.driveChange("before")
 		waits := c.startWaitingRun("waits")
-		content := c.waitForApprovalRequest(waits)                     // read it now; requests may fail once the disk does
+		content := c.waitForApprovalRequest(waits)                     // read the content digest now, because requests may fail once the disk is broken
 		time.Sleep(time.Duration(random.IntN(300)) * time.Millisecond) // fail at a random time
 		copied := s.snapshotAndBreakDisk("error=EIO:when=1+")
 		c.assertNothingAcked(waits, content)
@@ -381,7 +381,7 @@ func (d *diskModel) applySyscall(name, args string, result int64) {
 	case "fsync", "fdatasync":
 		f := d.file(path)
 		f.synced = f.size
-		d.unsyncedRenames = nil // a file system journal commits in order
+		d.unsyncedRenames = nil // a file system journal commits in order, so a sync also persists earlier renames
 	case "rename", "renameat", "renameat2":
 		if m := quotedPattern.FindAllStringSubmatch(args, 2); len(m) == 2 {
 			if d.files[m[1][1]] == nil {

@@ -73,7 +73,7 @@ func TestFullDisk_RejectsWritesAndRecovers(t *testing.T) {
 	c.mustRequest(c.admin, events.VerbServer, struct{}{}, &info)
 	assertContains(t, info.NotReady, "is nearly full")
 
-	// Reads still work.
+	// Reads must still work while the disk is full.
 	if v := c.getRun(run); v.Outcome != events.Succeeded {
 		t.Errorf("run %s is shown as %+v", run, v)
 	}
@@ -170,7 +170,7 @@ spec:
 		}
 		var v events.RunView
 		text := make([]byte, 24<<10)
-		for j := range text { // incompressible data
+		for j := range text { // fill the text with data that does not compress
 			text[j] = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"[(i*7919+j*j*31+j*i)%62]
 		}
 		_, err := c.request(c.marta, events.VerbStart, events.StartRun{ID: fmt.Sprint(i), Workflow: "large", Inputs: map[string]any{"text": string(text)}}, &v)

@@ -20,8 +20,9 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// unpackEeef7c1 unpacks the fixture and listens on the port that its connections to
-// Slack and a Git provider point to, so that the engine reaches no other program.
+// unpackEeef7c1 unpacks the data fixture of commit eeef7c1. It also listens on the
+// port that the fixture's Slack and Git provider connections point to, so that the
+// engine cannot reach an unrelated program on that port.
 func unpackEeef7c1(t *testing.T) (dir string) {
 	t.Helper()
 	var listener net.Listener
@@ -104,7 +105,7 @@ func TestEeef7c1Data_OpensWhole(t *testing.T) {
 	want, age := expectedResponses(t, fixtureEeef7c1)
 	more := want["more"].(map[string]any)
 	delete(want, "more")
-	delete(want, "cli") // the same responses, as the command line printed them
+	delete(want, "cli") // skip the CLI output, which repeats the same responses
 	for _, p := range want["principals"].(map[string]any) {
 		delete(p.(map[string]any), "lastUsedAt")
 		if age > 6*24*time.Hour { // a renewed credential's old secret expires after 7 days

@@ -149,7 +149,8 @@ func TestEeef7c1Rollback_KeepsWorking(t *testing.T) {
 	s := startFixtureServer(t, unpackEeef7c1(t))
 	first, second := s.runs["release1"], s.runs["release2"]
 	staging := s.waitForHistory("shop-staging", second+" live", first+" replaced")
-	// That release rolled production back by retrying the first run.
+	// The earlier release rolled production back by retrying the first run, so that run
+	// appears twice in the history.
 	production := s.waitForHistory("shop-production", first+" live", second+" rolledBack", first+" replaced")
 	s.waitForHistory("cellar", s.runs["cellar"]+" live")
 	s.waitForHistory("vault", s.runs["glass"]+" live", s.runs["reviewed"]+" replaced")

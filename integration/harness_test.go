@@ -253,7 +253,7 @@ func (b *hookedBus) Fetch(ctx context.Context, pool, kind string, n int, wait ti
 
 func (b *hookedBus) Request(ctx context.Context, verb string, request any) (events.Answer, error) {
 	kind := ""
-	if hb, ok := request.(events.FinishRequest); ok { // the outputs identify the kind
+	if hb, ok := request.(events.FinishRequest); ok { // a finish request has no task kind, so infer it from the outputs
 		if kind = "ship"; hb.Result.Outputs["size"] != nil {
 			kind = "make"
 		}
@@ -427,7 +427,7 @@ func (c *client) unlockStuckEnvironments(v events.RunView) {
 
 // describeRun formats a run and the runs that it is waiting for, up to depth levels.
 func (c *client) describeRun(v events.RunView, depth int) string {
-	p, _ := json.MarshalIndent(v, "", "  ") // it was decoded from JSON
+	p, _ := json.MarshalIndent(v, "", "  ") // encoding cannot fail, because v was decoded from JSON
 	text := string(p)
 	for _, w := range v.Waiting {
 		if w.Holder == "" || depth == 0 {
@@ -481,7 +481,7 @@ func (c *client) waitForTriggeredRun(event string) string {
 		}
 	}()
 	eventually(c.t, "event "+event+" starts a run", func() (bool, error) {
-		var list events.RunList // filter by workflow, or background runs would push it off the page
+		var list events.RunList // filter by workflow, so that background runs do not push the triggered run off the page
 		c.mustRequest(c.admin, events.VerbList, events.ListRuns{Workflow: "road", Limit: 1000}, &list)
 		var ids []string
 		for _, r := range list.Runs {
@@ -530,7 +530,9 @@ func (c *client) logEventDiagnostics(event string) {
 	}
 }
 
-// driveChange triggers and approves one run, and starts and cancels another.
+// driveChange runs the standard test scenario: it triggers a run with a "change
+// merged" event and approves it, and then starts and cancels a second run. It
+// returns the IDs of both runs.
 func (c *client) driveChange(name string) (run, held string) {
 	c.t.Helper()
 	c.publishChange(name)

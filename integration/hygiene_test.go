@@ -48,7 +48,7 @@ func TestRepository_ContainsOnlyAllowedFiles(t *testing.T) {
 		path := filepath.Join(repoRoot(t), filepath.FromSlash(name))
 		info, err := os.Lstat(path)
 		if os.IsNotExist(err) {
-			continue // deleted but not yet committed
+			continue // the file was deleted, but the deletion is not committed yet
 		}
 		if err != nil {
 			t.Fatal(err)

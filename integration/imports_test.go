@@ -29,8 +29,8 @@ type importRule struct {
 // ← cmd, and events ← workers ← cmd.
 var importRules = []importRule{
 	{"events", []string{"events/wire"}},
-	{"events/bus/funnel", nil}, // the standard library only
-	{"events/wire", nil},       // likewise
+	{"events/bus/funnel", nil}, // may import only the standard library
+	{"events/wire", nil},       // may import only the standard library
 	{"events/gitclient", []string{"events"}},
 	{"events/wire/wiretest", []string{"events/wire"}},
 	{"events/bus", []string{"events", "events/atomicfile", "events/bus/funnel", "events/wire"}},
@@ -56,7 +56,7 @@ var importRules = []importRule{
 	{"workers", []string{"events", "events/render", "events/bus", "workers/internal/..."}},
 	{"workers/...", []string{"events", "events/atomicfile", "events/render", "workers/...", "events/gitclient", "events/forgeapi", "events/targets"}},
 	{"cmd/...", []string{"events", "events/atomicfile", "events/render", "events/bus", "events/sheet", "events/cdevents", "workflows", "workflows/...", "engine", "engine/record", "engine/run", "engine/env", "engine/evidence", "engine/scenario", "workers/...", "cmd/..."}},
-	{"integration/running", []string{"engine", "events", "events/bus", "workers"}}, // only tests import it
+	{"integration/running", []string{"engine", "events", "events/bus", "workers"}}, // only tests import this package
 	{"integration/...", nil},
 }
 
@@ -69,7 +69,7 @@ var libraryRules = []struct {
 	allowedInTests bool // tests may import it anywhere
 }{
 	{"github.com/nats-io/nats-server", []string{"engine/internal/broker", "engine/internal/bench", "engine/internal/testing/natstest", "integration"}, true}, // bench runs a bare server as its baseline
-	{"github.com/nats-io/", []string{"events/bus", "engine", "engine/internal/..."}, true},                                                                   // engine embeds the server
+	{"github.com/nats-io/", []string{"events/bus", "engine", "engine/internal/..."}, true},                                                                   // the engine package embeds the NATS server
 	{"cel.dev/", []string{"workflows/parse"}, false},
 	{"github.com/google/cel-go", nil, false}, // the old module path, whose versions do not always enforce cost limits
 	{"go.yaml.in/", []string{"workflows/parse"}, false},

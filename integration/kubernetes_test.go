@@ -49,7 +49,7 @@ func TestKubernetes_InstallAndUpgrade(t *testing.T) {
 			createVolumes(c, 6)
 			commands := docsSnippet(t, "on-kubernetes.md", "sh", i)
 			if _, rest, found := strings.Cut(commands, "--namespace penstock\n"); found {
-				commands = rest // the test already has a namespace
+				commands = rest // skip creating the namespace, because the test already has one
 			}
 			runGuideCommands(t, c, commands)
 			c.Kubectl("rollout", "status", "deployment/penstock-worker", "--timeout=3m")

@@ -252,9 +252,10 @@ func (c *client) checkRecords(f runSnapshot) []record.Record {
 	return all
 }
 
-// assertRanOnce fails the test if an attempt ran twice, or if any of states did not
-// run exactly once. Attempts of the kind "make" may repeat: they start immediately,
-// so a killed worker's attempt passes to the next worker.
+// assertRanOnce fails the test if an attempt ran twice, or if any of the given
+// states did not run exactly once. Attempts of the kind "make" may repeat: they
+// start without the engine's grant, so a killed worker's attempt is redelivered to
+// the next worker.
 func assertRanOnce(t testing.TB, ledger, run string, states ...string) {
 	t.Helper()
 	all, err := readLedger(ledger)

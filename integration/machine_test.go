@@ -119,7 +119,7 @@ func (e *buildError) Error() string { return "build " + e.pkg + ": " + e.err.Err
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if n := flag.Lookup("test.parallel"); n.Value.String() == n.DefValue {
-		_ = n.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))) // a number is always valid
+		_ = n.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))) // setting the flag to a number cannot fail
 	}
 	code := m.Run()
 	for _, do := range exitHooks.funcs {

@@ -137,7 +137,7 @@ func (d *shellEnv) startScript(script string) <-chan string {
 	d.t.Cleanup(func() {
 		cancel()
 		<-read
-		_ = cmd.Wait() // it was killed
+		_ = cmd.Wait() // ignore the error, because the script was killed
 		if d.t.Failed() {
 			d.t.Logf("%s\n%s", script, stderr.String())
 		}

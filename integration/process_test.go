@@ -55,8 +55,8 @@ type serverConfig struct {
 	External, Sync, Instance  string
 	MaxStore                  int64
 	Heartbeat, HeartbeatLimit time.Duration
-	// When the process logs the message KillAt for a record that is not in Killed, it
-	// prints the record's ID and kills itself.
+	// KillAt is a log message at which the server crashes. When the server logs it for a
+	// record that is not in Killed, the server prints the record's ID and kills itself.
 	KillAt string
 	Killed []string
 }
@@ -124,7 +124,7 @@ func (k *crashHandler) WithAttrs(a []slog.Attr) slog.Handler {
 	return &crashHandler{Handler: k.Handler.WithAttrs(a), killAt: k.killAt, killed: k.killed}
 }
 
-// crashNow prints where and kills the process with SIGKILL.
+// crashNow prints the crash location and kills the current process with SIGKILL.
 func crashNow(where string) {
 	fmt.Println("killed", where)
 	_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
@@ -181,7 +181,7 @@ func spawnWrapped(t testing.TB, wrapper []string, role string, plan any) *proces
 
 // kill sends SIGKILL and waits for the process to exit.
 func (x *process) kill() {
-	_ = x.cmd.Process.Kill() // it may have exited already
+	_ = x.cmd.Process.Kill() // the process may have exited already
 	for range x.lines {
 	}
 	<-x.ended
@@ -261,7 +261,8 @@ func freeAddress(t testing.TB) string {
 	return ""
 }
 
-// usedAddresses holds the results of freeAddress.
+// usedAddresses holds the addresses that freeAddress has returned, so that none is
+// returned twice.
 var usedAddresses sync.Map
 
 // server is a Penstock server that a test can start, kill, and restart on the same

@@ -20,7 +20,7 @@ func atOnce(id string) events.Task {
 func sleepingKind(d time.Duration) map[string]workers.Handler {
 	return singleKind(func(ctx context.Context, _ *workers.Job) events.Result {
 		select {
-		case <-time.After(d): // fake clock
+		case <-time.After(d): // uses the fake clock of synctest
 			return events.Result{Outcome: events.Succeeded}
 		case <-ctx.Done():
 			return workers.Interrupted(ctx)
@@ -130,7 +130,7 @@ func TestAtOnce_DuplicateIsRequeuedUntilStartIsRecorded(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		stop := start(t, workers.Options{Conn: b, Concurrency: 2, Kinds: sleepingKind(10 * time.Second)})
 		first := b.deliver(atOnce("t1"))
-		time.Sleep(time.Second) // fake clock; the start has not been reported yet
+		time.Sleep(time.Second) // advance the fake clock, but not far enough for the start to be reported
 		second := b.deliver(atOnce("t1"))
 		b.until(t, "the second message", func() bool { return second.acks+len(second.delays) > 0 })
 		if second.acks > 0 || second.delays[0] != 20*time.Second {

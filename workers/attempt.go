@@ -167,7 +167,7 @@ func (a *attempt) reportStart(ctx context.Context) (since time.Time, ok bool) {
 		return sent, false
 	case err != nil:
 		a.markDisconnected(limit)
-		return sent, false // the engine cannot answer heartbeats for an attempt it does not know
+		return sent, false // send no heartbeats, because the engine has not recorded the attempt
 	}
 	a.ack()
 	if isRejected(answer) {
@@ -209,8 +209,8 @@ func (a *attempt) execute(ctx context.Context) events.Result {
 		return secretsGoneResult()
 	}
 	if a.task.Timeout > 0 {
-		// The timeout starts before the engine's does, so that the worker, which has
-		// more detail, is the one to report it.
+		// Start the worker's timeout earlier than the engine's, so that the worker reports
+		// the timeout, with more detail than the engine has.
 		left := time.Duration(a.task.Timeout)*time.Millisecond - time.Since(a.grantedAt)
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, left, ErrTimeout)
@@ -277,7 +277,7 @@ func (a *attempt) reportResult(ctx context.Context, result events.Result) {
 		request.Took = time.Since(a.grantedAt).Milliseconds()
 	}
 	answer, _, err := a.w.requestWithRetry(ctx, a.w.times.request, events.VerbAttemptFinish, request, isFinal)
-	if err == nil && answer.Code == events.CodeInvalid { // replace an unreadable result with a readable failure
+	if err == nil && answer.Code == events.CodeInvalid { // the engine cannot parse the result, so report a failure instead
 		request.Result = Fail(events.CodeBadResult, "the engine cannot read the result: "+answer.Reason, false)
 		answer, _, err = a.w.requestWithRetry(ctx, a.w.times.request, events.VerbAttemptFinish, request, isFinal)
 	}
@@ -291,10 +291,10 @@ func (a *attempt) reportResult(ctx context.Context, result events.Result) {
 	}
 }
 
-// shouldReport reports whether the worker should send the attempt's result. If
-// a task that must not run twice was interrupted because the engine was
-// unreachable, it is left to the engine, which queries its status if the kind
-// supports that.
+// shouldReport reports whether the worker should send the attempt's result. It
+// returns false for a task that must not run twice and was interrupted because the
+// engine was unreachable. The engine then queries the status of that task, if its
+// kind supports status queries.
 func (a *attempt) shouldReport(r events.Result) bool {
 	if a.stale.Load() {
 		return false

@@ -18,7 +18,7 @@ func TestHeartbeat_SentOnScheduleWithProgress(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
 			job.Progress("step\n1 of 2")
-			time.Sleep(21 * time.Second) // fake clock
+			time.Sleep(21 * time.Second) // advance the fake clock
 			return events.Result{Outcome: events.Succeeded}
 		})})
 		b.deliver(task("t1"))
@@ -46,7 +46,7 @@ func TestHeartbeat_ContinuesAfterCancelUntilReported(t *testing.T) {
 		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
 			<-ctx.Done()
 			cause = context.Cause(ctx)
-			time.Sleep(12 * time.Second) // fake clock; simulates cleanup
+			time.Sleep(12 * time.Second) // simulate a slow cleanup on the fake clock
 			return workers.Interrupted(ctx)
 		})})
 		b.deliver(task("t1"))
@@ -119,7 +119,7 @@ func runDisconnected(t *testing.T, b *fakeBus, next events.Task, do func(ctx con
 	if d := <-lasted; d != 15*time.Second {
 		t.Errorf("it had effects for %v without an answer, want 15 s", d)
 	}
-	time.Sleep(20 * time.Second) // fake clock
+	time.Sleep(20 * time.Second) // advance the fake clock
 	b.mu.Lock()
 	silent = false
 	b.mu.Unlock()
@@ -167,7 +167,7 @@ func TestHeartbeat_RetriedWhenEngineIsBusy(t *testing.T) {
 			return applied(events.GoOn)
 		}
 		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
-			time.Sleep(time.Minute) // fake clock
+			time.Sleep(time.Minute) // advance the fake clock
 			if ctx.Err() != nil {
 				return workers.Interrupted(ctx)
 			}
@@ -198,7 +198,7 @@ func TestHeartbeat_TaskSurvivesOutageShorterThanLimit(t *testing.T) {
 					return applied(events.GoOn)
 				}
 				stop := start(t, workers.Options{Conn: b, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
-					time.Sleep(20 * time.Second) // fake clock
+					time.Sleep(20 * time.Second) // advance the fake clock
 					if ctx.Err() != nil {
 						return workers.Interrupted(ctx)
 					}
@@ -300,7 +300,7 @@ func TestDrainFetchesNothingAndLetsRunningTasksFinish(t *testing.T) {
 		begun := make(chan struct{})
 		stop := start(t, workers.Options{Conn: b, Concurrency: 2, Kinds: singleKind(func(ctx context.Context, job *workers.Job) events.Result {
 			close(begun)
-			time.Sleep(2 * time.Minute) // fake clock
+			time.Sleep(2 * time.Minute) // advance the fake clock
 			if ctx.Err() != nil {
 				return workers.Interrupted(ctx)
 			}
@@ -310,7 +310,7 @@ func TestDrainFetchesNothingAndLetsRunningTasksFinish(t *testing.T) {
 		<-begun
 		stopped := make(chan error)
 		go func() { stopped <- stop() }()
-		time.Sleep(5 * time.Second) // fake clock; the last fetch has returned
+		time.Sleep(5 * time.Second) // advance the fake clock until the last fetch has returned
 		b.deliver(task("t2"))
 		if err := <-stopped; err != nil {
 			t.Error(err)
@@ -327,10 +327,10 @@ func TestDrainFetchesNothingAndLetsRunningTasksFinish(t *testing.T) {
 func TestDrain_RequeuesTaskFetchedDuringShutdown(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBus) {
 		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(succeed)})
-		synctest.Wait() // the worker is waiting for tasks
+		synctest.Wait() // block until the worker is waiting for tasks
 		stopped := make(chan error)
 		go func() { stopped <- stop() }()
-		time.Sleep(10 * time.Millisecond) // fake clock; a fetch is in flight
+		time.Sleep(10 * time.Millisecond) // advance the fake clock so that a fetch is in flight
 		m := b.deliver(task("t1"))
 		if err := <-stopped; err != nil {
 			t.Error(err)

@@ -31,19 +31,20 @@ func OnBus(conn *bus.Conn) Bus {
 
 type busConn struct {
 	conn   *bus.Conn
-	pinned bool // the credential contains the keys
+	pinned bool // whether the credential lists the trusted task signing keys
 
 	trusted    chan struct{} // closed once keys are available
 	mu         sync.Mutex
-	hasKeys    bool // trusted is closed
-	hello      any  // the most recent hello
+	hasKeys    bool // whether the trusted channel has been closed
+	hello      any  // the most recent worker.hello request, kept for resending
 	lastResend time.Time
 	sources    map[string]*bus.TaskSource
 }
 
 var errNoKeys = errors.New("cannot verify tasks: the credential has no verification key, and no engine has sent one yet")
 
-// trustKeys trusts the keys in the engine's hello response.
+// trustKeys trusts the task signing keys in the engine's response to a worker.hello
+// request.
 func (b *busConn) trustKeys(answer events.Answer) error {
 	if b.pinned || answer.Status != events.StatusApplied {
 		return nil
@@ -67,10 +68,12 @@ func (b *busConn) trustKeys(answer events.Answer) error {
 	return nil
 }
 
-// minHelloInterval is the minimum time between resent hellos.
+// minHelloInterval is the minimum time between two resends of the worker.hello
+// request.
 const minHelloInterval = 500 * time.Millisecond
 
-// resendHello resends the last hello to refresh the task keys.
+// resendHello resends the last worker.hello request, whose response contains the
+// current task signing keys.
 func (b *busConn) resendHello(ctx context.Context) error {
 	b.mu.Lock()
 	hello, soon := b.hello, time.Since(b.lastResend) < minHelloInterval

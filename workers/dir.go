@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/files"
 )
 
-// dirPattern names the directory of one worker process.
+// dirPattern is the name pattern for the temporary directory of a worker process.
 const dirPattern = "penstock-worker-*"
 
 // workDir is this process's directory. Its lock shows that the process is
@@ -40,7 +40,7 @@ func openDir(parent string) (*workDir, error) {
 		if _, err := os.Stat(lockPath(path)); err == nil {
 			return &workDir{path, lock}, nil
 		}
-		lock.Close() // another worker removed it as abandoned just before it was locked
+		lock.Close() // another worker removed the directory as abandoned just before we locked it
 	}
 	return nil, fmt.Errorf("directory %s: cannot lock any subdirectory", parent)
 }

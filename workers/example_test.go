@@ -28,7 +28,7 @@ func Example() {
 	migrate := func(ctx context.Context, job *workers.Job) events.Result {
 		plan, _ := job.With["plan"].(string)
 		fmt.Fprintln(job.Stderr, "migrating by", plan)
-		if ctx.Err() != nil { // cancelled, timed out, …
+		if ctx.Err() != nil { // the task was canceled or timed out, or the worker is stopping
 			return workers.Interrupted(ctx)
 		}
 		return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"version": 42, "destructive": false}}

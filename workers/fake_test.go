@@ -22,15 +22,15 @@ import (
 // start and responds to every request.
 type fakeBus struct {
 	mu       sync.Mutex
-	waiting  map[string][]*fakeMessage // by kind
+	waiting  map[string][]*fakeMessage // undelivered messages, by task kind
 	updated  chan struct{}             // closed and replaced when something changed
 	received []recordedRequest
-	chunks   map[string][]events.Chunk // by task
-	closed   map[string]bool           // outputs, by task
+	chunks   map[string][]events.Chunk // output chunks, by task ID
+	closed   map[string]bool           // whether the output is closed, by task ID
 	largest  int                       // largest batch that one Fetch requested
-	sinkFull bool                      // rejects every chunk
+	sinkFull bool                      // if set, the bus rejects every output chunk
 
-	answer map[string]func(n int, task string) (events.Answer, error) // by verb; n counts from 1
+	answer map[string]func(n int, task string) (events.Answer, error) // custom responses, by verb; n counts requests from 1
 }
 
 type recordedRequest struct {
@@ -66,7 +66,7 @@ func (m *fakeMessage) Ack() error {
 	return nil
 }
 
-// Nak records the delay; a test delivers the message again when it wants to.
+// Nak only records the delay. The test decides when to redeliver the message.
 func (m *fakeMessage) Nak(delay time.Duration) error {
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
@@ -178,7 +178,7 @@ func (o fakeOutput) Close(context.Context) error {
 // until waits until ok returns true. It calls ok with the lock held.
 func (b *fakeBus) until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	deadline := time.After(time.Hour) // fake clock
+	deadline := time.After(time.Hour) // measured on synctest's fake clock
 	for {
 		b.mu.Lock()
 		done, news := ok(), b.updated
@@ -218,7 +218,7 @@ func (b *fakeBus) requests(verb, task string) []recordedRequest {
 	return b.requestsLocked(verb, task)
 }
 
-// result waits for the report of a task.
+// result waits until the worker reports the result of a task, and returns it.
 func (b *fakeBus) result(t testing.TB, task string) events.Result {
 	t.Helper()
 	b.until(t, "the result of "+task, func() bool { return len(b.requestsLocked(events.VerbAttemptFinish, task)) > 0 })

@@ -26,7 +26,7 @@ func (a *attempt) keepAlive(ctx context.Context, answered time.Time) {
 			if !cancelled {
 				a.markDisconnected(limit)
 			}
-			answered = time.Now() // further heartbeats only tell the engine that a result is coming
+			answered = time.Now() // keep sending heartbeats, so that the engine waits for the result
 		case answer.Verdict == events.Stale, isRejected(answer):
 			a.log.Warn("the engine has abandoned this attempt; stopping the task", "reason", answer.Reason)
 			a.stale.Store(true)

@@ -19,8 +19,8 @@ import (
 
 // Options configures a Worker.
 type Options struct {
-	Conn  Bus                // required
-	Kinds map[string]Handler // the kinds it serves; required
+	Conn  Bus                // the connection to the bus; required
+	Kinds map[string]Handler // the handler for each task kind that the worker serves; required
 
 	Pool        string // the pool to take tasks from; events.DefaultPool when empty
 	Concurrency int    // maximum concurrent tasks across all kinds; the number of CPUs when 0
@@ -29,16 +29,16 @@ type Options struct {
 	// name. The engine identifies the process as "<name>-<pid>-<random>", so
 	// processes with the same name stay distinct.
 	Name    string
-	Version string // reported to the engine
+	Version string // the worker's version, reported to the engine
 	// MaxOutput is how many bytes of an attempt's output are kept; 4 MiB when 0.
 	MaxOutput int64
 	// DrainTimeout is how long running tasks may continue after Run's context ends.
 	// Zero means 5 minutes, and a negative value stops them immediately.
 	DrainTimeout time.Duration
 	Log          *slog.Logger // slog.Default() when nil
-	// Targets returns what is running alongside the worker in each environment, and
-	// is reported with every hello. Greeted receives the engine's response. Both
-	// may be nil.
+	// Targets returns what is running alongside the worker in each environment. The
+	// worker includes that in the periodic hello message that announces it to the
+	// engine. Greeted receives the engine's response to that message. Both may be nil.
 	Targets func() []events.TargetInfo
 	Greeted func(events.ServerInfo)
 	// TargetKinds lists the target kinds that this worker's deploy handler
@@ -54,10 +54,10 @@ type Worker struct {
 	host   string
 	dir    string        // this process's directory, which holds the task directories
 	slots  chan struct{} // one token per running task
-	served []string      // the kinds, sorted
+	served []string      // the task kinds that this worker serves, sorted
 
 	handlers sync.WaitGroup // running tasks
-	reports  sync.WaitGroup // tasks that have not been reported yet
+	reports  sync.WaitGroup // tasks whose results have not been reported yet
 
 	mu            sync.Mutex
 	active        map[string]*attempt // attempts in progress, by task ID
@@ -74,7 +74,7 @@ type timing struct {
 	request     time.Duration // timeout of a single request
 	start       time.Duration // how long a start request is retried; well below the 30 s acknowledgment deadline
 	finish      time.Duration // how long a result is retried
-	hello       time.Duration // interval between hellos
+	hello       time.Duration // interval between the hello messages that announce the worker to the engine
 	handlerExit time.Duration // how long handlers may take to return after cancellation
 	finalReport time.Duration // how long results are retried after the last handler returns
 }

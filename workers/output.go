@@ -19,7 +19,7 @@ const (
 	chunkSize      = 32 << 10               // maximum bytes of text in a chunk
 	flushDelay     = 200 * time.Millisecond // how long output is buffered before it is sent
 	chunkQueue     = 16                     // chunks queued before writers block
-	maxNotes       = 64 << 10               // bytes that the worker itself may add beyond the cap
+	maxNotes       = 64 << 10               // bytes of the worker's own messages that are allowed beyond the output limit
 	enqueueTimeout = 10 * time.Second       // how long writers wait for space in the queue
 	closeTimeout   = 20 * time.Second       // how long sending the final output may take
 )

@@ -65,7 +65,7 @@ func TestLinesAreCollectedIntoChunksInOrder(t *testing.T) {
 func TestOutput_FlushesPartialLineWithoutSplittingRune(t *testing.T) {
 	_, chunks := captureOutput(t, 0, func(job *workers.Job) {
 		write(t, job.Stdout, "sure? \xc3")
-		time.Sleep(time.Second) // fake clock
+		time.Sleep(time.Second) // advance the fake clock so that buffered output is flushed
 		write(t, job.Stdout, "\xa4\n")
 	})
 	if len(chunks) != 3 || chunks[0].Text != "sure? " || chunks[1].Text != "ä\n" {
@@ -83,7 +83,7 @@ func TestOutput_LargeOutputUsesBoundedChunks(t *testing.T) {
 	}
 	b, chunks := captureOutput(t, 0, func(job *workers.Job) {
 		for rest := want.String(); len(rest) > 0; {
-			n := min(len(rest), 1021) // splits lines and runes
+			n := min(len(rest), 1021) // an odd size, so that writes end in the middle of lines and runes
 			write(t, job.Stdout, rest[:n])
 			rest = rest[n:]
 		}

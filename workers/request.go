@@ -46,8 +46,8 @@ func (w *Worker) requestWithRetry(ctx context.Context, timeout time.Duration, ve
 // responses.
 const maxUnavailableDelay = 2 * time.Second
 
-// acceptAny accepts every response, for requests that are retried by other
-// means.
+// acceptAny accepts every response. It is for requests that the caller retries
+// itself.
 func acceptAny(events.Answer) bool { return true }
 
 // isNotBusy accepts any response except "busy".

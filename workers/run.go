@@ -97,7 +97,7 @@ func waitFor(g *sync.WaitGroup, atMost time.Duration) bool {
 	case <-t.C:
 	}
 	select {
-	case <-done: // both were ready
+	case <-done: // prefer done if it became ready at the same time as the timer
 		return true
 	default:
 		return false
@@ -139,8 +139,9 @@ func (w *Worker) fetch(ctx context.Context, kind string) ([]Message, error) {
 	return w.Conn.Fetch(limited, w.Pool, kind, n, w.times.fetch)
 }
 
-// dispatch starts the messages that get a slot in time and requeues the rest.
-// Kinds fetch concurrently, so more tasks may arrive than there are slots.
+// dispatch starts the task of each message that gets a concurrency slot in time, and
+// requeues the other messages. Task kinds are fetched concurrently, so more tasks
+// may arrive than there are slots.
 func (w *Worker) dispatch(ctx, work, report context.Context, kind string, msgs []Message) {
 	slotCtx, cancel := context.WithTimeout(ctx, w.times.slotWait)
 	defer cancel()
@@ -208,7 +209,8 @@ func (w *Worker) helloLoop(ctx context.Context) {
 	}
 }
 
-// sendHello sends a hello and waits a limited time for the response.
+// sendHello announces the worker to the engine and waits a limited time for the
+// response.
 func (w *Worker) sendHello(ctx context.Context, h events.Hello, timeout time.Duration) (events.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -181,7 +181,7 @@ func TestConcurrencyLimitAppliesAcrossKinds(t *testing.T) {
 			running++
 			most = max(most, running)
 			mu.Unlock()
-			time.Sleep(100 * time.Millisecond) // fake clock; simulates work
+			time.Sleep(100 * time.Millisecond) // simulate work on the fake clock
 			mu.Lock()
 			running--
 			mu.Unlock()
@@ -361,7 +361,7 @@ func TestHello_RetriedWhenEngineIsBusy(t *testing.T) {
 			return applied("")
 		}
 		stop := start(t, workers.Options{Conn: b, Kinds: singleKind(succeed)})
-		time.Sleep(3 * time.Second) // fake clock
+		time.Sleep(3 * time.Second) // advance the fake clock
 		if n := len(b.requests(events.VerbWorkerHello, "")); n != 3 {
 			t.Errorf("%d hellos in 3 s, want 3", n)
 		}

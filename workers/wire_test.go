@@ -123,7 +123,7 @@ func (w *busFixture) decide(verb string, body []byte) events.Answer {
 		var r events.Hello
 		w.decode(body, &r)
 		w.hellos = append(w.hellos, r)
-		ok.Result, _ = json.Marshal(events.ServerInfo{TaskKeys: w.helloKeys}) // strings always marshal
+		ok.Result, _ = json.Marshal(events.ServerInfo{TaskKeys: w.helloKeys}) // marshaling strings cannot fail
 	case events.VerbAttemptStart:
 		var r events.StartRequest
 		w.decode(body, &r)

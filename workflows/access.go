@@ -18,14 +18,14 @@ type Question struct {
 	Source bool
 	Action string
 	On     Resource
-	Widely bool // the installation has no owner: see PermitsWidely
+	Widely bool // no source owns the installation, which broadens some permissions; see PermitsWidely
 }
 
 // Access is the answer to a Question, with an explanation.
 type Access struct {
 	Allowed bool
 	Line    *Permission // the permission that allows the action, or the closest match; nil if none mentions it
-	Why     string      // "people.yaml:16 gives ana environment.hold for shop-* only"
+	Why     string      // the explanation, such as "people.yaml:16 gives ana environment.hold for shop-* only"
 	Others  string      // if denied, the users who are allowed: "allowed for li (people.yaml:11)"
 }
 
@@ -159,8 +159,8 @@ type nearMiss struct {
 // coverageGap describes how close a permission comes to covering a resource.
 type coverageGap struct {
 	closeness int    // higher is closer
-	scope     string // the resources of this type that it covers; empty for none
-	why       string // why it does not cover this resource, if scope does not make that clear
+	scope     string // the resources of this type that the permission covers; empty for none
+	why       string // why the permission does not cover this resource, if scope does not make that clear
 }
 
 func (c *Catalog) findCoverageGap(p *Permission, r Resource) coverageGap {
@@ -195,8 +195,8 @@ func (c *Catalog) findCoverageGap(p *Permission, r Resource) coverageGap {
 	return coverageGap{2, scope, r.workflowName + " " + why}
 }
 
-// describeUnclaimedPools explains that a workflow uses pools that no permission
-// mentions, so a limited permission cannot apply it.
+// describeUnclaimedPools explains that a limited permission cannot apply a workflow
+// because the workflow uses pools that no permission mentions.
 func (c *Catalog) describeUnclaimedPools(r Resource) string {
 	return fmt.Sprintf("%s uses pool %s, which no permission mentions", r.workflowName, strings.Join(c.Unclaimed(r.workflow), ", "))
 }

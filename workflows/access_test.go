@@ -51,8 +51,8 @@ func TestExplain_CitesDecidingPermission(t *testing.T) {
 	}
 }
 
-// Without an owner, permissions limited only by workflows are broader, and sources
-// can apply everything.
+// If no source owns the installation, permissions limited only by workflows are
+// broader, and sources can apply everything.
 func TestExplain_WithoutOwner(t *testing.T) {
 	c := parseCatalog(t, `
 kind: Roles

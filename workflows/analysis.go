@@ -115,8 +115,8 @@ func tristateOf(b bool) tristate {
 	return no
 }
 
-// maxCondNodes is the size of the largest condition that is analyzed. Larger ones
-// evaluate to unknown.
+// maxCondNodes is the node count of the largest condition that is analyzed. Larger
+// conditions evaluate to unknown.
 const maxCondNodes = 2000
 
 // evaluate returns the value of the condition under the assumptions, or unknown.
@@ -191,7 +191,7 @@ func (w *When) isRuledOut(f assumptions) bool {
 	return false
 }
 
-// readsOf returns the reads of an *Expr or *Data.
+// readsOf returns the values that an *Expr or *Data reads.
 func (r *Reading) readsOf(of any) []Read {
 	if r == nil {
 		return nil

@@ -119,7 +119,7 @@ const maxProblems = 200
 // addProblem records p and returns a pointer to the stored problem. Past
 // maxProblems, p is dropped and the pointer is to a copy.
 func (k *docChecker) addProblem(p Problem) *Problem {
-	if len(k.problems) == maxProblems { // an error even if the rest are warnings, because the unchecked part may have errors
+	if len(k.problems) == maxProblems { // always report an error, because the unchecked part of the document may have errors
 		k.problems = append(k.problems, Problem{Code: "too-many-problems", Hint: "the rest of the document was not checked", Message: fmt.Sprintf("the document has more than %d problems", maxProblems)})
 	}
 	if len(k.problems) > maxProblems {
@@ -263,7 +263,7 @@ func (k *docChecker) checkValidateTags(doc any) {
 		name := e.Field()
 		switch e.Tag() {
 		case "required":
-			if e.Kind() == reflect.Int || e.Kind() == reflect.Int64 { // 0 is indistinguishable from unset
+			if e.Kind() == reflect.Int || e.Kind() == reflect.Int64 { // an integer of 0 is indistinguishable from an omitted key
 				k.errorAtValue(path, "missing", "", "%s is required and must not be 0", name).MissingKey = name
 				continue
 			}

@@ -98,7 +98,7 @@ func (k *docChecker) findBlockedSource(e *Environment) string {
 	}
 	open := map[string]bool{}
 	shut := func(from string) bool { return k.catalog.Environments[from] != nil && !open[from] }
-	for range way { // each pass opens at least one more environment, until none is left
+	for range way { // iterate to a fixed point; until then, each pass marks at least one more environment as enterable
 		for _, at := range way {
 			from := k.promotionSources(at)
 			i := slices.IndexFunc(from, shut)

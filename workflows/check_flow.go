@@ -171,8 +171,8 @@ func (k *docChecker) checkTransitions(f *flowGraph, s *State) {
 	}
 }
 
-// reportDeadTransition reports a transition that is never taken. The catch-all
-// onFail is allowed to have no outcomes left.
+// reportDeadTransition reports a transition that is never taken. As a catch-all,
+// onFail is allowed even if no outcomes are left for it.
 func (k *docChecker) reportDeadTransition(s *State, arm *Transition, at string, can []string, never func(string) bool) {
 	if slices.ContainsFunc(can, func(o string) bool { return !never(o) }) {
 		if arm.Key != "onFail" || slices.ContainsFunc(s.Transitions, func(t *Transition) bool { return t.When == nil }) {
@@ -212,7 +212,7 @@ func (k *docChecker) checkTermination(f *flowGraph) []bool {
 	}
 	for again := true; again; {
 		again = false
-		for i, out := range slices.Backward(f.From) { // backward, because most edges point forward
+		for i, out := range slices.Backward(f.From) { // iterating backward converges faster, because most edges point forward
 			if !ends[i] && (len(out) == 0 || slices.ContainsFunc(out, leads)) {
 				ends[i], again = true, true
 			}
@@ -226,8 +226,8 @@ func (k *docChecker) checkTermination(f *flowGraph) []bool {
 	return ends
 }
 
-// hasOutputs returns the fact that a state's latest visit succeeded, so its outputs
-// are available.
+// hasOutputs returns a paths.Fact that is true while the state's latest visit
+// succeeded, which makes its outputs available.
 func hasOutputs(state int) paths.Fact {
 	return func(e *paths.Edge, was bool) bool {
 		if e.From != state {

@@ -17,7 +17,7 @@ import (
 // another.
 type lockOrder struct {
 	workflow        string
-	held, requested string // environments
+	held, requested string // environment names
 	holder, state   string // the state with the unfinished deployment, and the requesting state
 	child           string // the child workflow that makes the request, if any
 	describePath    func() string
@@ -37,7 +37,8 @@ func (cs lockOrders) findOpposite(c lockOrder) (lockOrder, bool) {
 // maxLockOrders is the maximum number of entries in a lockOrders.
 const maxLockOrders = 10_000
 
-// addWorkflow adds the lock orders of a workflow.
+// addWorkflow records each state of a workflow that requests one environment while
+// the run holds another.
 func (cs lockOrders) addWorkflow(f *flowGraph) {
 	for i, s := range f.states {
 		d := s.Rollout()

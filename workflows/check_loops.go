@@ -22,7 +22,7 @@ func (k *docChecker) checkLoops(f *flowGraph, ends []bool) {
 	loops := f.Loops(bound)
 	for _, part := range loops.Parts() {
 		if !ends[part[0]] {
-			continue // already reported
+			continue // checkTermination already reported that the run cannot end from here
 		}
 		first := f.states[part[0]]
 		for _, i := range part {

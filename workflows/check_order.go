@@ -9,8 +9,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows/internal/paths"
 )
 
-// checkStateOrder checks that each state that is compensated, resumed or bound can
-// have run earlier.
+// checkStateOrder checks that a state named in compensate, resume or binds can run
+// before the state that names it.
 func (k *docChecker) checkStateOrder(f *flowGraph) {
 	for i, s := range f.states {
 		if !f.reachable[i] {
@@ -37,7 +37,8 @@ func (k *docChecker) checkStateOrder(f *flowGraph) {
 	}
 }
 
-// deploymentUnfinished returns the fact that a state's deployment stopped partway.
+// deploymentUnfinished returns a paths.Fact that is true while the state's
+// deployment is stopped partway.
 func (f *flowGraph) deploymentUnfinished(deploy int) paths.Fact {
 	name := f.states[deploy].Name
 	return func(e *paths.Edge, was bool) bool {
@@ -133,8 +134,8 @@ type proofStep struct {
 	previous proofNode
 }
 
-// The hidden variables behind entered(), approved() and outcome(). They must match
-// package parse.
+// Names of the hidden variables that implement entered(), approved() and outcome().
+// They must match the names in package parse.
 const (
 	enteredName  = "entered__"
 	approvedName = "approved__"

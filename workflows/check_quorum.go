@@ -156,8 +156,8 @@ func describeEligible(people []string) string {
 	return "only " + strings.Join(people, " and ") + " have that role"
 }
 
-// checkApprovalRules warns about approval rules that cannot pass and reject
-// conditions that ignore rejections.
+// checkApprovalRules warns about approval rules that can never pass, and about
+// reject conditions that never read the rejections.
 func (k *docChecker) checkApprovalRules(w *Workflow) {
 	for _, s := range w.Ordered() {
 		for at, a := range s.Approvals() {
@@ -263,8 +263,8 @@ func (k *docChecker) simulatedApprovals(workflow string) (people []any, groups b
 		for _, r := range roles {
 			held = append(held, r)
 		}
-		// The comment is unknown, so a rule that reads it fails to evaluate and is not
-		// reported.
+		// Omit the approval's comment, which is unknown. A rule that reads it then fails to
+		// evaluate and gets no warning.
 		people = append(people, map[string]any{"user": user, "roles": held, "at": referenceDate.Add(time.Hour)})
 	}
 	return people, groups

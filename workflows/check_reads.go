@@ -311,7 +311,7 @@ func (r *readChecker) warnOptionalOutput(path string, read Read, b *Body, step i
 		return
 	}
 	declared := r.catalog.OutputsOf(b.Doing())[read.Path[step]]
-	if _, optional := Optional(declared); !optional || b.Task == "build" && read.Path[step] == "image" && b.With["image"] != nil { // the task is configured to build an image
+	if _, optional := Optional(declared); !optional || b.Task == "build" && read.Path[step] == "image" && b.With["image"] != nil { // a build task with an image input always has an image output
 		return
 	}
 	this := strings.Join(read.Path[:step+1], ".")
@@ -332,8 +332,9 @@ func (r *readChecker) markReported(path string, read Read) bool {
 	return !seen
 }
 
-// reportMissing reports a read of a value that may be missing, once per path.
-// instead is an alternative fix to an optional read.
+// reportMissing reports a read of a value that may be missing, once per path. The
+// hint suggests an optional read where possible. The argument instead describes
+// another fix to include in the hint.
 func (r *readChecker) reportMissing(path string, read Read, message, instead string) {
 	if !r.markReported(path, read) {
 		return

@@ -38,7 +38,7 @@ var kindsByKey = map[string][]string{
 	"with": {"task"}, "environment": {"task"}, "undo": {"task"},
 	"secrets": {"task", "deploy"}, "outputs": {"task", "deploy"}, "pool": {"task", "deploy", "release"},
 	"retry": {"task", "deploy"}, "retryOn": {"task", "deploy"},
-	"startTimeout": {"task", "deploy"}, "timeout": {"task", "deploy"}, // in a parallel state, each branch has its own
+	"startTimeout": {"task", "deploy"}, "timeout": {"task", "deploy"}, // a parallel state sets timeouts on each branch instead
 	"join": {"parallel"}, "failFast": {"parallel"}, "gate": {"parallel"},
 	"page": {"final"}, "message": {"final"},
 	"events": nil, "next": nil, "onFail": nil, "transitions": nil,

@@ -10,8 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// approvalCatalog returns a catalog with one workflow that has an approval with
-// these seats.
+// approvalCatalog returns a catalog with one workflow whose approval requires the
+// given quorum.
 func approvalCatalog(roles map[string]*workflows.Role, exclude []string, seats ...*workflows.Seat) *workflows.Catalog {
 	w := &workflows.Workflow{Metadata: workflows.Metadata{Name: "w"}, Spec: workflows.WorkflowSpec{Initial: "a", States: map[string]*workflows.State{
 		"a":    {Name: "a", Approval: &workflows.Approval{Quorum: seats, Exclude: exclude, Expires: 1}, Next: "done", OnFail: "done"},

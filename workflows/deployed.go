@@ -21,9 +21,10 @@ func (c *Catalog) ReadsDeployed(w *Workflow) []string {
 	return slices.Compact(found)
 }
 
-// environmentsReadBy returns the environments that a Workflow document reads.
-// Applying it requires the same permission as applying a workflow that deploys
-// there. Permissions for its runs depend only on the environments that they enter.
+// environmentsReadBy returns the environments that a Workflow document reads with
+// deployed(). Applying the workflow requires the same permission as applying one
+// that deploys to those environments. Permissions for its runs depend only on the
+// environments that the runs enter.
 func (c *Catalog) environmentsReadBy(r Resource) []string {
 	if r.workflow == nil || r.document == "" {
 		return nil
@@ -56,7 +57,8 @@ func (w *Workflow) deployedReads() iter.Seq2[string, string] {
 	}
 }
 
-// deployedNames returns the environments that the sorted refs read.
+// deployedNames returns the environment names in the sorted refs that come from
+// deployed() calls.
 func deployedNames(refs [][]string) (found []string) {
 	for _, ref := range refs {
 		if len(ref) > 1 && ref[0] == DeployedScope {

@@ -219,7 +219,7 @@ func stepPair(s *Step) []Pair {
 		return []Pair{{Key: "pause", Value: s.Pause.String()}}
 	case s.Analyze > 0:
 		return []Pair{{Key: "analyze", Value: s.Analyze.String()}}
-	case s.Approval != nil: // in this case the steps come from the file
+	case s.Approval != nil: // default steps have no approvals, so this step comes from the file
 		return []Pair{{Key: "approval", Value: s.Approval.QuorumWords()}}
 	}
 	return []Pair{{Key: "weight", Value: s.Weight}}

@@ -144,8 +144,8 @@ func (k *docChecker) requireFlagPlace(path, name string) {
 	k.requireEnvironmentOrFlag(path, name)
 }
 
-// flagIfOnlyReleased returns FLAG@ENVIRONMENT if releasing a flag is all that the
-// workflow does in the environment, and "" otherwise.
+// flagIfOnlyReleased returns FLAG@ENVIRONMENT if the workflow uses the environment
+// only to release a flag, and "" otherwise.
 func (k *docChecker) flagIfOnlyReleased(w *Workflow, environment string) (place string) {
 	for _, s := range w.Ordered() {
 		for _, b := range s.Bodies() {

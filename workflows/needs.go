@@ -149,10 +149,10 @@ func (ck *Checker) Beside(doc any) string {
 		b.addWorkflow(d)
 	case *Scenario:
 		b.addScenario(d)
-	default: // these kinds are rare and can depend on anything
+	default: // other document kinds are rare and can depend on any document
 		return ck.Everything()
 	}
-	for _, doc := range ck.catalog.Roles { // includes the position, because error messages cite it
+	for _, doc := range ck.catalog.Roles { // hash each Roles document with its position, because error messages cite it
 		b.add(KindRoles, doc.Metadata.Name, doc.Origin.Digest+" "+doc.Origin.Pos.String())
 	}
 	slices.Sort(b.parts)
@@ -218,7 +218,7 @@ func (b *dependencyHasher) addWorkflow(w *Workflow) {
 	b.addNeeds(w)
 	canary := false
 	for _, s := range w.Ordered() {
-		if s.ForEach != nil { // any environment can be a member
+		if s.ForEach != nil { // a forEach can use any environment, so depend on all of them
 			for _, name := range sortedKeys(b.checker.catalog.Environments) {
 				b.addDocument(KindEnvironment, name)
 			}
@@ -232,7 +232,7 @@ func (b *dependencyHasher) addWorkflow(w *Workflow) {
 	if f := newFlowGraph(b.checker.catalog, w, nil); f.Initial != paths.End {
 		own.addWorkflow(f)
 	}
-	for _, c := range own { // other workflows that lock the same environments in the opposite order
+	for _, c := range own { // the deadlock check depends on workflows that lock the same environments in the opposite order
 		if other, ok := b.checker.allLockOrders().findOpposite(c); ok {
 			b.add("claim", c.held+" "+c.requested, other.workflow+" "+other.state+" "+other.holder)
 		}

@@ -29,11 +29,11 @@ const (
 	ActRunRead     = "run.read"
 	ActApply       = "definitions.apply"
 	ActEventSend   = "event.publish"
-	ActRunPause    = "run.pause" // and resume
+	ActRunPause    = "run.pause" // also allows resuming a run
 	ActRunRetry    = "run.retry"
 	ActRunAuthors  = "run.authors" // declare the authors of a change when they cannot be determined
 	ActEnvFree     = "environment.free"
-	ActEnvHold     = "environment.hold" // and remove a hold
+	ActEnvHold     = "environment.hold" // also allows removing a hold
 	ActEverything  = "*"
 	AdministratorR = "administrator" // the role of administrator credentials, which may do everything
 )
@@ -49,9 +49,9 @@ type Resource struct {
 	workflow     *Workflow         // the workflow of a run, approval or task, or the one being applied
 	workflowName string            // also set for a Scenario, to the workflow that it tests
 	document     string            // "Environment/production"
-	environments []string          // set if known without inspecting the workflow
+	environments []string          // the environments that the resource spans, if known without inspecting the workflow
 	labels       map[string]string // labels of an Environment being applied
-	formerNames  []string          // permissions must match these names too
+	formerNames  []string          // former names of the environment, which permissions must also match
 	isTask       bool
 }
 
@@ -199,9 +199,9 @@ func (c *Catalog) Permits(roles []string, action string, r Resource) bool {
 	return c.permits(roles, action, r, false)
 }
 
-// PermitsWidely is Permits for an installation without an owner. There, for backward
-// compatibility, a permission limited only by workflows covers all other resources,
-// and Roles are treated like any other definition.
+// PermitsWidely is Permits for an installation that no source owns. For backward
+// compatibility, a permission limited only by workflows then covers all other
+// resources, and Roles are treated like any other definition.
 func (c *Catalog) PermitsWidely(roles []string, action string, r Resource) bool {
 	return c.permits(roles, action, r, true)
 }
@@ -213,7 +213,7 @@ func (c *Catalog) permits(roles []string, action string, r Resource, widely bool
 // allowsOnResource reports whether p, which must include the action, allows it on a
 // resource.
 func (c *Catalog) allowsOnResource(p *Permission, action string, r Resource, widely bool) bool {
-	switch about := r.workflow != nil && r.document == ""; { // a run, an approval or a task
+	switch about := r.workflow != nil && r.document == ""; { // about is true if the resource is a run, an approval or a task
 	case widely:
 		return c.Covers(p, r) || !about && p.Wide()
 	case action == ActApply && r.document != "":
@@ -222,14 +222,14 @@ func (c *Catalog) allowsOnResource(p *Permission, action string, r Resource, wid
 	return c.Covers(p, r)
 }
 
-// Wide reports whether the permission is limited only by workflows, which makes it
-// broader in an installation without an owner.
+// Wide reports whether the permission is limited only by workflows. Such a
+// permission is broader if no source owns the installation; see PermitsWidely.
 func (p *Permission) Wide() bool {
 	return len(p.Workflows) > 0 && p.Environments == nil && p.Labels == nil && p.Definitions == nil
 }
 
-// Beyond returns the actions that the permission allows everywhere in an
-// installation without an owner, even though it is limited to workflows.
+// Beyond returns the actions that a permission limited to workflows nevertheless
+// allows everywhere if no source owns the installation.
 func (p *Permission) Beyond() (actions []string) {
 	for _, action := range []string{ActEnvHold, ActEnvFree, ActApply, ActEventSend} {
 		if p.Wide() && p.Roles != nil && (slices.Contains(p.Allow, action) || slices.Contains(p.Allow, ActEverything)) {
@@ -239,8 +239,8 @@ func (p *Permission) Beyond() (actions []string) {
 	return actions
 }
 
-// WideLines returns the permissions that allow more in an installation without an
-// owner.
+// WideLines returns the permissions that allow more if no source owns the
+// installation; see PermitsWidely.
 func (c *Catalog) WideLines() []*Permission {
 	return c.filterPermissions(func(p *Permission) bool { return len(p.Beyond()) > 0 })
 }

@@ -100,9 +100,9 @@ func TestPermits_RespectsLimits(t *testing.T) {
 		{"li", "event.publish", workflows.Resource{}, true},
 		{"marta", "run.approve", workflows.ApprovalOf(c.Workflows["shop-release"], []string{"shop-production"}), true},
 		{"marta", "run.approve", workflows.ApprovalOf(c.Workflows["shop-release"], []string{"shop-staging"}), false},
-		{"marta", "run.approve", run("shop-release"), false}, // it also enters staging
+		{"marta", "run.approve", run("shop-release"), false}, // the workflow also enters staging
 		{"marta", "run.approve", run("shop-last"), true},
-		{"marta", "run.approve", run("shop-tidy"), false}, // it enters no environment
+		{"marta", "run.approve", run("shop-tidy"), false}, // the workflow enters no environment
 		{"marta", "run.start", run("shop-last"), false},
 		{"aino", "run.read", run("shop-tidy"), true},
 		{"ana", "run.start", run("shop-release"), true},

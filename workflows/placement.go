@@ -71,7 +71,7 @@ func (c *Catalog) descendantWorkflows(states []*State) []*Workflow {
 		}
 	}
 	add(states)
-	for i := 0; i < len(found); i++ { // found grows
+	for i := 0; i < len(found); i++ { // add appends to found during the loop
 		add(found[i].Ordered())
 	}
 	return found

@@ -87,7 +87,7 @@ func (p *Permission) describeTasks() string {
 	if len(p.Labels) > 0 {
 		text += " " + p.describeLabels()
 	}
-	if text == "" { // limited only by definitions
+	if text == "" { // the permission is limited only by definitions, so it covers no tasks
 		return ""
 	}
 	return "tasks" + text

@@ -19,8 +19,8 @@ type Reader struct {
 	environments func() map[string]bool // environments that readable runs can enter; "" if some are known only at run time
 }
 
-// Reader returns a Reader for a user with the given roles. widely is true if the
-// installation has no owner; see PermitsWidely.
+// Reader returns a Reader for a user with the given roles. widely is true if no
+// source owns the installation; see PermitsWidely.
 func (c *Catalog) Reader(roles []string, widely bool) *Reader {
 	r := &Reader{catalog: c, roles: roles, ownerless: widely}
 	r.environments = sync.OnceValue(r.readableEnvironments)
@@ -30,7 +30,7 @@ func (c *Catalog) Reader(roles []string, widely bool) *Reader {
 // Run reports whether the user may read runs of a workflow, which need not be
 // active.
 func (r *Reader) Run(workflow string) bool {
-	if workflow == "" && !r.ownerless { // the workflow is unknown
+	if workflow == "" && !r.ownerless { // reading a run of an unknown workflow requires permission to read everything
 		return r.Everything()
 	}
 	if may, known := r.readableRuns.Load(workflow); known {
@@ -42,7 +42,8 @@ func (r *Reader) Run(workflow string) bool {
 	return may
 }
 
-// runActions are the actions on runs. Each includes reading the run.
+// runActions are the actions on runs. Permission for any of them includes reading
+// the run.
 var runActions = []string{ActRunRead, ActRunStart, ActRunApprove, ActRunCancel, ActRunPause, ActRunRetry, ActRunAuthors}
 
 // Document reports whether the user may read a whole definition, which need not be
@@ -157,8 +158,9 @@ func (r *Reader) permits(action string, on Resource) bool {
 	return r.catalog.permits(r.roles, action, on, r.ownerless)
 }
 
-// emergencyAccessForRead returns an environment of the run that the user wants to
-// read in which they have emergency access, or nil.
+// emergencyAccessForRead handles a question about reading a run. It returns an
+// environment of that run in which the user has emergency access, or nil if there is
+// none.
 func (c *Catalog) emergencyAccessForRead(q Question) *Environment {
 	if q.Action != ActRunRead || q.Widely || q.Source || q.On.workflow == nil || q.On.document != "" {
 		return nil

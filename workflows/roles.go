@@ -208,8 +208,8 @@ func (k *docChecker) checkRoles(doc *Roles) {
 					"%q has no email address, so no commits are attributed to %s, who could then approve their own change", id, name)
 			}
 			if o, taken := owners[same]; taken && o.name != name {
-				// A different spelling is only a warning, because older releases compared identities
-				// exactly and accepted it.
+				// If two users spell the same identity differently, only warn, because older
+				// releases compared identities exactly and accepted that.
 				k.errorAtValue(at, "identity-of-two", "an identity can belong to only one user", "%s is also an identity of %s", id, o.name).Warning = o.as != id
 			} else if other, ok := strings.CutPrefix(same, credentialKind); ok && other != name && k.catalog.Person(other) == other {
 				k.errorAtValue(at, "identity-of-two", "an identity can belong to only one user", "%q is already a separate user", other)

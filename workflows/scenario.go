@@ -307,7 +307,7 @@ func (k *docChecker) resolveInBody(b *Body, at, path, rest string, depth int) *A
 	if b.Workflow != nil {
 		child := k.catalog.Workflows[b.Workflow.Name]
 		if child == nil || depth > 10 {
-			return nil // reported by the checks of the parent workflow
+			return nil // the checks of the parent workflow report an unknown or recursive child
 		}
 		if rest == "" {
 			k.errorAtKey(at, "no-task", "use "+path+".TASK, where TASK is a task of "+b.Workflow.Name, "%q is a child run, not a task", path)
@@ -348,7 +348,8 @@ func (k *docChecker) resolveUndo(at, path string, a *Activity) *Activity {
 	return nil
 }
 
-// checkLiveVersion checks what a scenario says is deployed in an environment.
+// checkLiveVersion checks the version that a scenario declares as initially deployed
+// in an environment.
 func (k *docChecker) checkLiveVersion(at string, s *Situation) {
 	if s.Deployed != "" && len(s.Artifacts) > 0 {
 		k.errorAtKey(at+".artifacts", "misplaced-key", "keep one of them", "deployed and artifacts cannot both be set")

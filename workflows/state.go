@@ -160,7 +160,7 @@ func (s *State) resolveBody(path string) (b *Body, part, rest string) {
 // Arms returns the transitions of the state in evaluation order: explicit ones
 // first, then shorthands. Callers must not modify them.
 func (s *State) Arms() []*Transition {
-	arms := slices.Clip(s.Transitions) // so that append copies
+	arms := slices.Clip(s.Transitions) // clip so that append does not write to the array of s.Transitions
 	short := func(key, to string, outcomes ...string) {
 		if to != "" {
 			arms = append(arms, &Transition{To: to, Outcomes: outcomes, Key: key})
@@ -239,7 +239,7 @@ func (s bodyState) outcomes() []string {
 	if s.Release != nil { // no worker is involved, so it cannot time out
 		all = slices.DeleteFunc(all, func(o string) bool { return o == "timedOut" })
 	}
-	if d := s.Rollout(); d != nil && d.Resume != "" { // the steps are defined in the resumed state
+	if d := s.Rollout(); d != nil && d.Resume != "" { // the steps are defined in the resumed state, so infer approval outcomes from the transitions
 		for _, arm := range s.Arms() {
 			if slices.Equal(arm.Outcomes, []string{"rejected"}) || slices.Equal(arm.Outcomes, []string{"expired"}) {
 				all = append(all, arm.Outcomes...)

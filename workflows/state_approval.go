@@ -139,7 +139,7 @@ func (a *Approval) check(k *docChecker, w *Workflow, path string) {
 	rules := 0
 	for i, name := range a.Environments {
 		if !k.requireEnvironmentOrFlag(indexPath(at+".environments", i), name) {
-			rules++ // an unknown environment may have rules
+			rules++ // assume that the unknown environment has rules, to avoid a follow-on error
 			continue
 		}
 		if place := k.flagIfOnlyReleased(w, name); place != "" {

@@ -267,8 +267,8 @@ func (k *docChecker) checkSteps(w *Workflow, at string, b *Body) {
 		k.errorAtKey(at+".steps", "too-many", "", "a %s can have at most %d steps", noun, maxDeploySteps)
 		return
 	}
-	judged := slices.ContainsFunc(d.Analysis, func(m *Metric) bool { return !m.Watch }) // some metric needs an analyze step
-	weight, analyzed := -1, time.Duration(0)                                            // -1: nothing is deployed yet
+	judged := slices.ContainsFunc(d.Analysis, func(m *Metric) bool { return !m.Watch }) // true if some metric is evaluated only in analyze steps
+	weight, analyzed := -1, time.Duration(0)                                            // a weight of -1 means that nothing is deployed yet
 	for i, step := range d.Steps {
 		path := indexPath(at+".steps", i)
 		set := len(keys.Given(step))

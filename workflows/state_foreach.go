@@ -179,7 +179,7 @@ func (k *docChecker) checkConstantMembers(f *flowGraph) {
 		at := Join("spec.states", s.Name) + ".forEach.in"
 		v, err := e.In.Program.Eval(context.Background(), nil)
 		if err != nil {
-			continue // cannot be evaluated statically
+			continue // the list cannot be evaluated statically
 		}
 		list, _ := v.([]any)
 		if len(list) == 0 {

@@ -86,7 +86,7 @@ func (k *docChecker) checkPool(w *Workflow, path string, b *Body, each *ForEach)
 			from = &of.Body
 		}
 	}
-	if r := from.Release; r != nil && len(r.Analysis) == 0 { // no worker is involved
+	if r := from.Release; r != nil && len(r.Analysis) == 0 { // a release without analysis runs no tasks, so it needs no pool
 		return
 	}
 	if b.Pool != "" {
@@ -96,7 +96,7 @@ func (k *docChecker) checkPool(w *Workflow, path string, b *Body, each *ForEach)
 		k.warnAtValue(path+".pool", "pool-is-a-name", "add a state or a branch for each pool", "pool must be a name, not an expression; no worker would accept this task")
 	}
 	places, _ := k.catalog.bodyEnvironments(from, each)
-	if len(places) == 0 { // none, or known only at run time
+	if len(places) == 0 { // the task has no environment, or one that is known only at run time
 		places = []string{from.Doing().Environment}
 	}
 	for _, place := range places {

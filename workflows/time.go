@@ -65,9 +65,10 @@ func (k *docChecker) checkScheduleRRule(path string, s *Schedule) {
 	k.checkRRule(path, s.RRule, s.From)
 	o, err := rrule.StrToROption(s.RRule)
 	if _, bad := gronx.NextTickAfter(s.Cron, referenceDate, true); len(k.problems) > before || err != nil || bad != nil {
-		return // already reported
+		return // an invalid rule or cron expression has already been reported
 	}
-	// Every date falls on every weekday within 28 years.
+	// Searching 28 years is enough, because every date falls on every weekday within
+	// that time.
 	o.Dtstart, o.Until, o.Interval = referenceDate, referenceDate.AddDate(28, 0, 0), 1
 	rule, err := rrule.NewRRule(*o)
 	if err != nil || k.rrulesExpanded > maxRRulesExpanded {

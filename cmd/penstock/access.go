@@ -81,8 +81,9 @@ allowed in the last 90 days, and the permissions to add to keep that access.`,
 	return c
 }
 
-// evaluateAccessFromFiles answers an access query offline, as a server with these
-// definitions and an owner would.
+// evaluateAccessFromFiles answers an access query from definition files, without a
+// server. It gives the same result as a server that has these definitions and
+// enforces Roles on every request.
 func (a *app) evaluateAccessFromFiles(names []string, q events.AskAccess) error {
 	files, problems, err := a.readDefinitionFiles(names)
 	if err != nil {
@@ -146,7 +147,7 @@ func (a *app) printGrants(grants []events.Grant, who string) {
 		return
 	}
 	t := table{header: []string{"WHO", "ACTIONS", "SCOPE", "ROLE", "DEFINED IN", "SINCE"}}
-	if !slices.ContainsFunc(grants, func(g events.Grant) bool { return g.Since != nil }) { // files have no grant times
+	if !slices.ContainsFunc(grants, func(g events.Grant) bool { return g.Since != nil }) { // omit the SINCE column, which is empty for grants read from files
 		t.header = t.header[:5]
 	}
 	for _, g := range grants {

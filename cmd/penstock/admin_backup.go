@@ -70,7 +70,7 @@ func (a *app) runBackup(cmd *cobra.Command, o engine.Options, path string) error
 // writeBackup writes a backup of the installation to w.
 func (a *app) writeBackup(cmd *cobra.Command, o engine.Options, w io.Writer) error {
 	if o.External != "" || o.Creds != "" || o.Context != "" {
-		dir, err := os.MkdirTemp("", "penstock-backup-") // scratch space only
+		dir, err := os.MkdirTemp("", "penstock-backup-") // the engine options require a data directory
 		if err != nil {
 			return err
 		}

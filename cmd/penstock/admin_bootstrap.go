@@ -205,7 +205,7 @@ func (a *app) bootstrapStreams(ctx context.Context, o engine.Options, apply bool
 	if o.External == "" && o.Creds == "" && o.Context == "" {
 		return usagef("no external NATS server specified; the embedded server needs no bootstrap").withHint("use --nats URL with --creds DIR, --context NAME or NATS_PASSWORD")
 	}
-	dir, err := os.MkdirTemp("", "penstock-bootstrap-") // scratch space only
+	dir, err := os.MkdirTemp("", "penstock-bootstrap-") // the engine options require a data directory
 	if err != nil {
 		return err
 	}

@@ -132,7 +132,7 @@ func TestBootstrap_UsageErrors(t *testing.T) {
 	}
 }
 
-// The script must create the same streams as the engine.
+// The script that admin bootstrap prints must create the same streams as the engine.
 func TestBootstrap_ScriptCreatesAllStreams(t *testing.T) {
 	r := runCLI(t, "admin", "bootstrap", "streams", "--replicas", "3")
 	if r.code != 0 {

@@ -48,7 +48,7 @@ func (a *app) requestChangesCommand() *cobra.Command {
 }
 
 // decideCommand adds the help, flags and handler shared by the commands that vote on
-// an approval's content.
+// an approval request, such as approve and reject.
 func (a *app) decideCommand(decision string, cmd *cobra.Command) *cobra.Command {
 	d := events.Decide{Decision: decision}
 	var yes bool
@@ -138,7 +138,7 @@ another user must approve.`,
 }
 
 // approvalActionCommand adds the flags and handler shared by the commands that act
-// on an approval without voting on its content, such as withdraw and delegate.
+// on an approval request without voting on it, such as withdraw and delegate.
 func (a *app) approvalActionCommand(d *events.Decide, cmd *cobra.Command) *cobra.Command {
 	if cmd.ValidArgsFunction == nil {
 		cmd.ValidArgsFunction = a.completeArgs(completeRuns, completeApprovals)
@@ -206,8 +206,9 @@ func (a *app) reviewAndDecide(ctx context.Context, d events.Decide, yes bool) er
 	if err != nil {
 		return err
 	}
-	// Fetch the run after the content digest. If the content changes in between, the
-	// decision carries the older digest and the server does not accept it.
+	// Fetch the run only after reading the digest of the content to approve. If the
+	// content changes between the two requests, the decision carries the older digest
+	// and the server does not accept it.
 	run, err := fetch[events.RunView](ctx, a, events.VerbGet, events.GetRun{Run: d.Run})
 	if err != nil {
 		return err
@@ -427,8 +428,8 @@ func (a *app) selectPendingRun(ctx context.Context, verb string) (string, error)
 }
 
 // canDecide reports whether the named user may be eligible to decide on an approval.
-// Only the server knows group membership, so if a group is eligible, so is every
-// user who is not listed by name.
+// Only the server knows group membership, so a user who is not listed by name is
+// assumed to be eligible if any group is.
 func canDecide(r events.WaitReason, name string) bool {
 	if i := slices.IndexFunc(r.People, func(p events.PersonView) bool { return p.User == name }); i >= 0 {
 		return r.People[i].Can

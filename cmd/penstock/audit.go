@@ -75,8 +75,8 @@ func (a *app) printRecords(list events.Records) error {
 	return nil
 }
 
-// describeRecordCause returns the input that caused a record and, if it was not
-// applied, the response.
+// describeRecordCause describes the input that caused a record. If the input was not
+// applied, it also includes the engine's response.
 func describeRecordCause(r *record.Record) string {
 	what := r.In.Kind
 	switch {

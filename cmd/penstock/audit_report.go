@@ -116,8 +116,9 @@ func (a *app) runAuditReport(cmd *cobra.Command, o reportOptions) error {
 // reportPageWait is how long the server may take for one page of a report.
 const reportPageWait = 10 * time.Second
 
-// changeSampler selects n of the changes made by runs: those whose IDs have the
-// lowest hashes under the seed. The sample is unbiased and reproducible.
+// changeSampler selects a sample of n changes that were made by runs. It keeps the
+// changes whose seeded ID hashes are lowest, so the sample is unbiased and
+// reproducible.
 type changeSampler struct {
 	n        int
 	seed     int64
@@ -207,8 +208,8 @@ func (l *tableChangeWriter) flush() error {
 	return nil
 }
 
-// pendingResult returns the result to show for a change that has none: a placeholder
-// if a run is making the change, or "" for a manual command.
+// pendingResult returns the text for the result column of a change that has no
+// result: "under way" if a run is making the change, or "" for a manual command.
 func pendingResult(c events.Change) string {
 	if c.Workflow == "" {
 		return ""
@@ -231,7 +232,7 @@ func describeChangeKind(c events.Change) string {
 	case events.ChangeFlagOn:
 		return "flag " + c.Flag + " on"
 	}
-	if c.Flag != "" { // a hold or unhold of the flag
+	if c.Flag != "" { // a hold was placed on a feature flag or removed from it
 		return c.Kind + " flag " + c.Flag
 	}
 	return c.Kind
@@ -362,13 +363,13 @@ var changeCSVColumns = []csvColumn{
 
 func newCSVChangeWriter(w io.Writer, bom bool) *csvChangeWriter {
 	if bom {
-		io.WriteString(w, "\ufeff") // a write error recurs in add, which reports it
+		io.WriteString(w, "\ufeff") // if this write fails, so does the next call to add, which reports the error
 	}
 	head := make([]string, len(changeCSVColumns))
 	for i, c := range changeCSVColumns {
 		head[i] = c.header
 	}
-	sheet.Write(w, head) // a write error recurs in add, which reports it
+	sheet.Write(w, head) // if this write fails, so does the next call to add, which reports the error
 	return &csvChangeWriter{w}
 }
 

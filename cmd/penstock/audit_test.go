@@ -93,7 +93,7 @@ func TestAuditReport_SampleIsReproducible(t *testing.T) {
 		return ids
 	}
 	first := sample(all, "7")
-	slices.Reverse(all) // change the order and the page boundaries
+	slices.Reverse(all) // the sample must not depend on order or page boundaries
 	if again := sample(all, "7"); len(first) != 25 || !slices.Equal(first, again) || slices.Contains(first, "production/1") {
 		t.Errorf("drawn %v, and again %v", first, again)
 	}

@@ -34,7 +34,7 @@ func TestAuthAdd_ParsesExpiry(t *testing.T) {
 			t.Errorf("%s: exit %d, %s", text, got.code, got.stderr)
 		}
 	}
-	f.stubResults(events.VerbAuthAdd, bus.Credential{URL: f.url, Kind: bus.KindUser, Name: "kim"}) // like an older server without expiry support
+	f.stubResults(events.VerbAuthAdd, bus.Credential{URL: f.url, Kind: bus.KindUser, Name: "kim"}) // simulate an older server that does not support expiry
 	for role, hinted := range map[string]bool{"": true, "lead": false} {
 		f.stubResults(events.VerbAuthList, events.Principals{Roles: map[string][]string{"kim": strings.Fields(role)}})
 		if got := runCLI(t, "auth", "user", "add", "kim"); got.code != exitOK || strings.Contains(got.stderr, "kim has no role") != hinted {

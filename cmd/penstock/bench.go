@@ -109,7 +109,8 @@ func (a *app) benchProcessCommand() *cobra.Command {
 	}
 }
 
-// benchApplicationRole is the bench-process role of the application that B9 deploys.
+// benchApplicationRole is the argument that makes the bench-process command run the
+// test application for the deployment benchmarks.
 const benchApplicationRole = "application"
 
 func (a *app) suppressBenchProgress() bool { return a.output == "json" && !isTerminal(a.stderr) }
@@ -207,7 +208,7 @@ func formatBenchCPU(micros float64) string {
 	return fmt.Sprintf("%.0f µs", micros)
 }
 
-// benchRequestsPerSecond is the request rate of B9.
+// benchRequestsPerSecond is the request rate of the deployment benchmark (B9).
 const benchRequestsPerSecond = 500
 
 // benchDeployments counts failed requests during deployments on each target

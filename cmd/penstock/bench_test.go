@@ -30,9 +30,9 @@ func checkBenchReport(t *testing.T, r *engine.BenchReport, want ...string) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("results (-want +got):\n%s", diff)
 	}
-	// One record for the start and one for each task's finish; tasks start immediately.
-	// The benchmark itself checks that the engine and the baseline store the same
-	// amount.
+	// A run stores one record when it starts and one when each task finishes. Tasks
+	// start immediately, so their starts need no records. The benchmark itself checks
+	// that the engine and the baseline store the same number of messages.
 	if r.PerRun.Records != 6 || r.PerRun.Tasks != 5 || r.PerRun.Events < 11 || r.Bytes == 0 || r.Cores == 0 {
 		t.Errorf("report %+v", r)
 	}
@@ -120,7 +120,8 @@ func TestBench_RejectsInvalidFlags(t *testing.T) {
 	}
 }
 
-// TestBenchComparesSizes checks that B11 gets correct responses, not how fast they are.
+// TestBenchComparesSizes checks that the benchmark of a small and a large
+// installation (B11) gets correct responses. It does not check their speed.
 func TestBenchComparesSizes(t *testing.T) {
 	if os.Getenv("PENSTOCK_BENCH") == "" {
 		t.Skip("completes 11,000 runs; PENSTOCK_BENCH=1 runs it")

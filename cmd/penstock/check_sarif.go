@@ -40,7 +40,7 @@ func sarifReport(files []parse.File, problems []workflows.Problem) *sarif.Report
 		}
 		text[f.Name] = strings.Split(string(content), "\n")
 	}
-	seen := map[string]int{} // distinguishes problems with the same identity
+	seen := map[string]int{} // occurrence counts, so that identical problems get distinct fingerprints
 	for _, p := range problems {
 		lines := text[p.Pos.File]
 		id := problemIdentity(p, lines)

@@ -45,8 +45,8 @@ func waitingRun() events.RunView {
 	}
 }
 
-// approvalWaitReason returns an approval that has one of the two approvals that it
-// needs, and also needs alsoMissing.
+// approvalWaitReason returns the wait reason of a run that has one of its two
+// required approvals. alsoMissing lists further unmet requirements.
 func approvalWaitReason(alsoMissing ...string) events.WaitReason {
 	seat := events.SeatView{Role: "release-manager", Count: 2, Taken: 1}
 	return withSummary(events.WaitReason{State: "approve", What: events.WaitApproval, Rule: "quorum 2 × release-manager; excluding authors",

@@ -44,7 +44,7 @@ func (a *app) configureArgsAndCompletion(c *cobra.Command) {
 	}
 	c.Flags().VisitAll(func(f *pflag.Flag) {
 		if name, _ := pflag.UnquoteUsage(f); completers[name] != nil {
-			_ = c.RegisterFlagCompletionFunc(f.Name, a.completeFlag(completers[name])) // fails if the flag already has one
+			_ = c.RegisterFlagCompletionFunc(f.Name, a.completeFlag(completers[name])) // an error means that the flag already has a completion function
 		}
 	})
 	for _, sub := range c.Commands() {

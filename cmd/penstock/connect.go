@@ -211,7 +211,7 @@ func (a *app) printConnections(list events.Connections) {
 	for _, c := range list.Connections {
 		received := "never"
 		switch {
-		case c.Kind == "cdevents": // outbound only
+		case c.Kind == "cdevents": // a CDEvents connection only sends events
 			received = "-"
 		case !c.ReceivedAt.IsZero():
 			received = render.Duration(a.now().Sub(c.ReceivedAt)) + " ago"

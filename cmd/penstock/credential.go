@@ -24,7 +24,8 @@ const adminFile = "admin.json"
 // localDataDir is the data directory to look for in the working directory.
 const localDataDir = ".penstock"
 
-// Sources of a credential in a data directory that the user specified.
+// Labels for where a credential came from, when the user specified its data
+// directory.
 const (
 	sourceDataFlag = "--data"
 	sourceDataEnv  = "$PENSTOCK_DATA"
@@ -123,7 +124,7 @@ type credentialView struct {
 	NATS string `json:"nats"`
 	HTTP string `json:"http,omitempty"`
 
-	Expires time.Time `json:"expires,omitzero"` // as issued
+	Expires time.Time `json:"expires,omitzero"` // expiration time at the time the credential was issued
 }
 
 func (a *app) credentialCommand() *cobra.Command {

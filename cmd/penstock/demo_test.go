@@ -130,11 +130,11 @@ func TestDemo_TwoConcurrentRunsComplete(t *testing.T) {
 	dir, penstock := setUpDemoTest(t)
 	state := t.TempDir()
 	t.Setenv("XDG_STATE_HOME", state)
-	t.Setenv("PENSTOCK_CREDENTIAL", "/nowhere/of-another-server.json") // must not be passed to child processes
+	t.Setenv("PENSTOCK_CREDENTIAL", "/nowhere/of-another-server.json") // the demo must not pass this variable to its child processes
 	outs := make([]outputWatcher, 2)
 	var both sync.WaitGroup
 	for i := range outs {
-		args := [][]string{{"--yes"}, nil}[i] // without a terminal, neither variant prompts
+		args := [][]string{{"--yes"}, nil}[i] // without a terminal, the demo does not prompt even if --yes is omitted
 		both.Go(func() {
 			if err := newDemoCommand(t, penstock, &outs[i], args...).Run(); err != nil {
 				t.Errorf("demo %d: %v\n%s", i+1, err, &outs[i])

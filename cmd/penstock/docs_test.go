@@ -73,7 +73,7 @@ func commandRows(c *cobra.Command, before string) (rows [][]string) {
 	}
 	kinds := ""
 	for _, sub := range c.Commands() {
-		if c.Name() == "auth" && sub.Name() != "session" && len(sub.Commands()) > 0 { // all kinds have the same subcommands, so list only worker's
+		if c.Name() == "auth" && sub.Name() != "session" && len(sub.Commands()) > 0 { // all credential kinds have the same subcommands, so list them only for workers
 			if kinds += "|" + sub.Name(); sub.Name() != bus.KindWorker {
 				continue
 			}
@@ -126,7 +126,7 @@ func extractCommandLines(text string) (lines []string) {
 // flags exist.
 func checkCommandLine(root *cobra.Command, line string) string {
 	cmd := root
-	value := false // the word is the previous flag's value
+	value := false // whether the next word is the value of a flag
 	for word := range strings.FieldsSeq(line) {
 		if value {
 			value = false
@@ -146,7 +146,7 @@ func checkCommandLine(root *cobra.Command, line string) string {
 				return cmd.CommandPath() + " has no flag " + word
 			}
 			value = long != nil && long.NoOptDefVal == "" && !given
-		case len(cmd.Commands()) > 0 && strings.Contains(word, ","): // add|list|revoke in a table
+		case len(cmd.Commands()) > 0 && strings.Contains(word, ","): // a table cell that lists several subcommands
 			for name := range strings.SplitSeq(word, ",") {
 				if why := checkCommandLine(cmd, name); why != "" {
 					return why

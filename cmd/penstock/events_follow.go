@@ -144,7 +144,7 @@ func (a *app) followError(ctx context.Context, err error) error {
 
 // printStoredEvents prints the stored events and returns the cursor to follow from.
 // The events of a single run are read from its records and may appear again after
-// that cursor, so their IDs are added to printed.
+// that cursor, so their IDs are added to printed to suppress the duplicates.
 func (a *app) printStoredEvents(ctx context.Context, o bus.FollowOptions, printed map[string]bool, print func(*events.Event) error) (uint64, error) {
 	q := events.ReadEvents{Run: o.Run, Types: o.Types, Whole: o.Run != ""}
 	var now events.EventPage

@@ -15,7 +15,7 @@ import (
 func TestEventsFollow_AllIncludesFirstEvent(t *testing.T) {
 	f := newFakeEngine(t)
 	first := sampleRunEvents(t, "succeeded")[:1]
-	var stored atomic.Bool // the event is stored right after the first request
+	var stored atomic.Bool // the fake engine has no events until after the first request
 	f.handle(events.VerbEvents, func(p json.RawMessage) events.Answer {
 		var q events.ReadEvents
 		_ = json.Unmarshal(p, &q)

@@ -57,8 +57,8 @@ var notFoundHints = map[string]string{
 
 // failureFromRefusal converts an error response from the engine to a failure.
 func failureFromRefusal(r *bus.Refusal) *failure {
-	// The message may contain untrusted text. Indent its lines so that none can pass for
-	// a hint.
+	// The message may contain untrusted text. Indent its continuation lines so that they
+	// cannot be mistaken for hints that the CLI printed.
 	message := strings.ReplaceAll(stripControlChars(r.Error()), "\n", "\n  ")
 	f := &failure{exitCode: exitFailed, code: cmp.Or(r.Code, r.Status), message: message}
 	if r.Record > 0 {
@@ -113,7 +113,7 @@ func asFailure(ctx context.Context, err error) *failure {
 
 // printFailure writes f to stderr, as text or JSON, and returns its exit code.
 func (a *app) printFailure(f *failure) int {
-	if f.message == "" { // exit code only
+	if f.message == "" { // the failure only sets the exit code
 		return f.exitCode
 	}
 	if a.output == "json" {

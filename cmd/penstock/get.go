@@ -61,7 +61,7 @@ func (a *app) printRun(r events.RunView) {
 	a.printDecisions(r.Decisions)
 	a.printTasks(r.Tasks)
 	for _, reason := range r.Waiting {
-		reason.Rules = nil // penstock why shows them in full
+		reason.Rules = nil // omit the rules; penstock why prints them
 		a.printWaitReason(reason)
 	}
 	a.printOverrides(r.Glass)

@@ -146,7 +146,8 @@ func (f *fakeEngine) stubErrorWithResult(verb, code, reason string, result any) 
 	})
 }
 
-// stubInputError rejects a start because of one input.
+// stubInputError responds to run start requests with a validation error for one
+// input.
 func (f *fakeEngine) stubInputError(problem events.InputError) {
 	invalid := &events.InputErrors{Workflow: "release", Errors: []events.InputError{problem}}
 	f.stubErrorWithResult(events.VerbStart, events.CodeInvalid, invalid.Error(), invalid)

@@ -118,7 +118,7 @@ func TestInit_PythonStartCommand(t *testing.T) {
 		factory = "import flask\rdef create_app():\r    app = flask.Flask(__name__)\r"
 		manage  = guard + "from django.core.management import execute_from_command_line\n"
 	)
-	frozen, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("Flask==3.1.0\r\nGunicorn==23.0.0\r\n") // as PowerShell writes it
+	frozen, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("Flask==3.1.0\r\nGunicorn==23.0.0\r\n") // PowerShell writes redirected output as UTF-16
 	if err != nil {
 		t.Fatal(err)
 	}

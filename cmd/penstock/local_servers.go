@@ -44,8 +44,9 @@ func (s localServer) startCommand() string {
 	return command
 }
 
-// projectMatchLength returns the path length of the server's innermost project that
-// contains dir, or 0 if none does. A longer match is a closer one.
+// projectMatchLength returns the path length of the innermost project directory that
+// the server watches and that contains dir, or 0 if there is none. A longer path is
+// a closer match.
 func (s localServer) projectMatchLength(dir string) int {
 	n := 0
 	for _, project := range s.Projects {
@@ -195,7 +196,7 @@ func listLocalServers() []localServer {
 		list = append(list, s)
 	}
 	if path, err := lastServerCredential(); err == nil && !slices.ContainsFunc(list, func(s localServer) bool { return s.Credential == path }) {
-		list = append(list, localServer{Credential: path}) // its data is gone, or an earlier version started it
+		list = append(list, localServer{Credential: path}) // the last server has no entry if its data is gone or an older version started it
 	}
 	slices.SortStableFunc(list, func(a, b localServer) int { return b.Started.Compare(a.Started) })
 	return list

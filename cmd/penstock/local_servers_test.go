@@ -11,7 +11,7 @@ import (
 )
 
 func TestFindLocalServer_PrefersProjectThenReachable(t *testing.T) {
-	shop, other := newFakeEngine(t), newFakeEngine(t) // both use the second one's state directory
+	shop, other := newFakeEngine(t), newFakeEngine(t) // both servers share the state directory that the second call sets
 	project := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(project, "src", "penstock"), 0o700); err != nil {
 		t.Fatal(err)

@@ -56,7 +56,8 @@ credential, which expires after 12 hours.`,
 	return cmd
 }
 
-// sourceLogin is the source of a credential that penstock login wrote.
+// sourceLogin labels a credential that was found in the file that penstock login
+// writes.
 const sourceLogin = "penstock login"
 
 // loginFile returns the path of the credential from the last login.

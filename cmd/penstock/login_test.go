@@ -13,7 +13,7 @@ import (
 )
 
 func TestLogin_OpenIDProvider(t *testing.T) {
-	newFakeEngine(t) // for its empty home directory
+	newFakeEngine(t) // called only to set up an empty home directory
 	t.Setenv("PENSTOCK_CREDENTIAL", "")
 	p := openid.New(t)
 	p.Is(map[string]any{"sub": "1", "email": "marta@acme.example", "groups": []string{"leads"}})

@@ -47,7 +47,7 @@ the worker on its host.`,
 				err = a.printTaskLogs(ctx, events.ReadOutput{Run: arg[0], State: strings.Join(arg[1:], "")}, follow)
 			}
 			if f, ok := context.Cause(ctx).(*failure); ok && err != nil {
-				return f // --timeout
+				return f // the --timeout deadline has passed
 			}
 			return err
 		},

@@ -80,7 +80,7 @@ func findUnknownWord(t *testing.T, line string) string {
 		if w == "--" || w == "|" || w == ">" {
 			break
 		}
-		w, _, _ = strings.Cut(w, "|") // add|list|revoke
+		w, _, _ = strings.Cut(w, "|") // check only the first of alternatives such as add|list|revoke
 		if flag := flagWord.FindString(w); flag != "" {
 			flags = append(flags, flag)
 		} else if commandWord.MatchString(w) && len(words) == i {
@@ -89,7 +89,7 @@ func findUnknownWord(t *testing.T, line string) string {
 	}
 	path, text := commandHelp(t, words)
 	depth := strings.Count(path, " ")                                          // number of words after "penstock"
-	takes := regexp.MustCompile(`(?m)^  ` + path + ` [A-Z]`).MatchString(text) // takes arguments as well as subcommands
+	takes := regexp.MustCompile(`(?m)^  ` + path + ` [A-Z]`).MatchString(text) // whether the command accepts positional arguments
 	if depth == 0 || depth < len(words) && strings.Contains(text, "Available Commands") && !takes {
 		return "there is no such command"
 	}

@@ -29,7 +29,8 @@ func newPenstockProcess(t *testing.T, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// A command that only computes has nothing to clean up.
+// A command that only computes has nothing to clean up, so a signal must stop it
+// immediately.
 func TestSignal_StopsComputationImmediately(t *testing.T) {
 	for sent, want := range map[os.Signal]string{os.Interrupt: "130", syscall.SIGTERM: "143"} {
 		cmd := newPenstockProcess(t, "test", "--generate", "-")

@@ -140,7 +140,7 @@ type dirReader string
 // missing.
 func (f dirReader) readText(name string) string {
 	b, _ := os.ReadFile(filepath.Join(string(f), name)) // an unreadable file counts as empty
-	if text, err := events.Text(b); err == nil {        // otherwise keep the bytes: the patterns are ASCII
+	if text, err := events.Text(b); err == nil {        // if decoding fails, use the raw bytes, which the ASCII patterns can still match
 		b = text
 	}
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(b))
@@ -247,7 +247,7 @@ func hasMainPackage(dir string) bool {
 		if err == nil && d.IsDir() && isMainPackage(name) {
 			n++
 		}
-		return nil // cmd may not exist
+		return nil // the cmd directory may not exist
 	})
 	return n == 1
 }

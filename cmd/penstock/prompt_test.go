@@ -66,7 +66,7 @@ func TestPrompt_CtrlCSendsNothing(t *testing.T) {
 	if n := len(f.requests[events.VerbDecide]); n > 0 {
 		t.Errorf("%d decisions were sent", n)
 	}
-	if n := len(f.requests[events.VerbApply]); n != 1 { // only the dry run
+	if n := len(f.requests[events.VerbApply]); n != 1 { // only the dry run may be sent
 		t.Errorf("%d requests to apply were sent", n)
 	}
 	if got := runInteractive(t, "y\n", false, "approve", "k3f9"); got.code != exitOK || len(f.requests[events.VerbDecide]) != 1 {
@@ -108,7 +108,7 @@ func TestApprove_WithoutRunSelectsPendingRun(t *testing.T) {
 	if got := runCLI(t, "approve"); got.code != exitNotFound || !strings.Contains(got.stderr, "no approvals are waiting for marta") {
 		t.Errorf("none: exit %d\n%s", got.code, got.stderr)
 	}
-	you = "li" // the credential "marta" is an identity of the user li
+	you = "li" // the server now maps the credential named marta to the user li
 	waits["other"] = []string{"ana"}
 	if got := runCLI(t, "approve"); got.code != exitOK || lastRequest[events.Decide](f, events.VerbDecide).Run != runID {
 		t.Errorf("by the name of the user: exit %d\n%s", got.code, got.stderr)

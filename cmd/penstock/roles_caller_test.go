@@ -18,11 +18,11 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// testCaller is a principal that sends requests to an installation with or without
-// an owner.
+// testCaller is a principal that sends requests in the permission tests. The rules
+// that apply to it depend on whether the installation has an owner.
 type testCaller struct {
 	name           string
-	index          int    // among all callers
+	index          int    // position in the list of all callers
 	kind           string // credential kind; empty if the credential was revoked
 	admin          bool
 	permissions    []permission
@@ -40,9 +40,9 @@ type testCaller struct {
 // program or a revoked user.
 func (p *testCaller) isPerson() bool { return p.kind == bus.KindUser || p.kind == bus.KindAdmin }
 
-// runInState returns a run of workflow that is waiting for approval, or has ended if
-// state is "ended". Each caller has its own runs, except those with an emergency
-// override.
+// runInState returns a run of workflow that is waiting for approval, or that has
+// ended if state is "ended". Each caller has its own runs, but all callers share the
+// runs with an emergency override.
 func (p *testCaller) runInState(workflow, state string) *events.RunView {
 	if v := p.server.glass[state]; v != nil {
 		return v
@@ -53,7 +53,7 @@ func (p *testCaller) runInState(workflow, state string) *events.RunView {
 		p.server.adminRequest(p.t, events.VerbStart, events.StartRun{ID: newCommandID(), Workflow: workflow}, v)
 		p.runs[workflow] = v
 	}
-	if state == "ended" { // the caller may already have canceled it
+	if state == "ended" { // ignore errors, because the caller may already have canceled the run
 		_, _ = p.server.admin.Request(p.t.Context(), events.VerbCancel, events.CancelRun{ID: v.ID, Run: v.ID}, nil)
 	}
 	return v
@@ -80,7 +80,7 @@ func (p *testCaller) expandPlaceholders(text string, r apiRequest, about resourc
 func hasApplyDenial(response []byte) bool {
 	var body struct {
 		Problems []workflows.Problem
-		Applied  struct{ Problems []workflows.Problem } // in an HTTP error
+		Applied  struct{ Problems []workflows.Problem } // set if the response is an HTTP error
 	}
 	return json.Unmarshal(response, &body) == nil &&
 		slices.ContainsFunc(slices.Concat(body.Problems, body.Applied.Problems), func(p workflows.Problem) bool { return p.Code == "may-not-bring" })
@@ -139,7 +139,7 @@ func (p *testCaller) allowedOverHTTP(route, body, shows string) bool {
 	}
 	switch {
 	case resp.StatusCode == http.StatusServiceUnavailable && path == "/metrics" && p.t.Context().Err() == nil:
-		return p.allowedOverHTTP(route, body, shows) // the endpoint serves only four requests at a time
+		return p.allowedOverHTTP(route, body, shows) // retry, because the endpoint serves only four requests at a time
 	case resp.StatusCode >= 500:
 		p.t.Errorf("%s as %s: %s", route, p.name, resp.Status)
 	}

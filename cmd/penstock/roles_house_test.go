@@ -120,7 +120,7 @@ func (h *rolesServer) deployAll(ctx context.Context) {
 	conn, _ := h.connect(h.createCredential(bus.KindWorker, "worker"))
 	w, err := workers.New(workers.Options{Conn: workers.OnBus(conn), Log: slog.New(slog.DiscardHandler), Kinds: map[string]workers.Handler{
 		"deploy": workers.HandlerFunc(func(_ context.Context, job *workers.Job) events.Result {
-			if job.With["action"] == "stop" { // fail, so that the deployment stays for the next caller
+			if job.With["action"] == "stop" { // fail the stop, so that the deployment stays live for the next caller
 				return events.Result{Outcome: events.Failed}
 			}
 			return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": job.With["artifact"], "url": "", "previous": "", "instances": 1, "durationMs": 1}}

@@ -45,8 +45,8 @@ func matchesAny(patterns []string, name string) bool {
 }
 
 // covers reports whether the permission applies to t. An unrestricted permission
-// covers everything. Otherwise, some restriction must refer to t, and every
-// applicable restriction must match.
+// covers everything. A restricted one covers t if it restricts at least one
+// attribute of t, and t satisfies every restriction on its attributes.
 func (l permission) covers(t resource) bool {
 	places := t.enters
 	if t.environment != "" {
@@ -78,8 +78,9 @@ func (l permission) covers(t resource) bool {
 	return named || !limited
 }
 
-// grantsAction reports whether any of the permissions allows an action. Without an
-// owner, a permission restricted only by workflow is restricted only for runs.
+// grantsAction reports whether any of the permissions allows an action on t. If the
+// installation has no owner, a permission that is restricted only by workflow limits
+// access to runs, but not to definitions or environments.
 func grantsAction(lines []permission, action string, t resource, owned bool) bool {
 	return slices.ContainsFunc(lines, func(l permission) bool {
 		if !slices.Contains(l.Allow, action) && !slices.Contains(l.Allow, "*") {
@@ -175,9 +176,9 @@ func canReadRoles(p *testCaller, t resource) bool {
 	return requiresAction("run.read")(p, t) || !p.hasOwner && requiresAction("definitions.apply")(p, t)
 }
 
-// canReadArtifact reports whether p can read a run that has the artifact. The
-// artifact of shop-release replaced that of shop-preview. Without an owner, a
-// permission on all runs is required.
+// canReadArtifact reports whether p can read a run that refers to the artifact. The
+// artifact of shop-preview is also referenced by the shop-release run that replaced
+// it. If the installation has no owner, p needs a permission that covers all runs.
 func canReadArtifact(p *testCaller, t resource) bool {
 	if p.hasOwner {
 		return canReadRun(p, t) || t.workflow == "shop-preview" && canReadRun(p, resource{workflow: "shop-release", enters: testWorkflows["shop-release"]})

@@ -47,7 +47,8 @@ var controlRequests = []apiRequest{
 	{"environment.free", `{"id":"ID","environment":"ENVIRONMENT"}`, "POST /v1/environments/ENVIRONMENT/free", `{}`, "environment", "", "", requiresAction("environment.free")},
 	{"flag.off", `{"id":"ID","flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/off", `{"environment":"ENVIRONMENT"}`, "environment", "", "", requiresAction("environment.hold")},
 	{"flag.on", `{"id":"ID","flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/on", `{"environment":"ENVIRONMENT"}`, "environment", "", "", requiresAction("environment.hold")},
-	// These three are rejected after the permission is checked, so that they start no run.
+	// The next three requests are deliberately invalid. They fail after the permission
+	// check, so they start no run.
 	{"environment.rollbackPlan", `{"environment":"ENVIRONMENT","to":"none"}`, "GET /v1/environments/ENVIRONMENT/rollback?to=none", "", "environment", "", "", forDeployingWorkflow(requiresAction("run.retry"))},
 	{"environment.rollback", `{"id":"ID","environment":"ENVIRONMENT","to":"none"}`, "POST /v1/environments/ENVIRONMENT/rollback", `{"to":"none"}`, "environment", "", "", forDeployingWorkflow(requiresAction("run.retry"))},
 	{"environment.restart", `{"id":"ID","environment":"ENVIRONMENT","secrets":{"none":"x"}}`, "POST /v1/environments/ENVIRONMENT/restart", `{"secrets":{"none":"x"}}`, "environment", "", "", forDeployingWorkflow(requiresAction("run.retry"))},
@@ -107,8 +108,8 @@ func canReadRun(p *testCaller, t resource) bool {
 	return glass || canApprove(p, t) || slices.ContainsFunc(t.enters, one) || slices.ContainsFunc([]string{"run.read", "run.start", "run.cancel", "run.pause", "run.retry", "run.authors"}, func(name string) bool { return requiresAction(name)(p, t) })
 }
 
-// canApprove reports whether p can approve for the approval's environments. For a
-// run that enters production, that is production only.
+// canApprove reports whether p can approve the run. If the run enters a production
+// environment, only the permission for that environment counts.
 func canApprove(p *testCaller, t resource) bool {
 	if i := slices.IndexFunc(t.enters, func(name string) bool { return strings.HasSuffix(name, "-production") }); i >= 0 {
 		t.enters = t.enters[i : i+1]
@@ -116,8 +117,9 @@ func canApprove(p *testCaller, t resource) bool {
 	return !(p.admin && p.hasOwner) && requiresAction("run.approve")(p, t)
 }
 
-// canSetAuthors reports whether p can set a run's authors. This counts as a
-// decision, so with an owner, an administrator's credential needs a role.
+// canSetAuthors reports whether p can set a run's authors. Setting authors affects
+// approvals, so once the installation has an owner, an administrator credential is
+// not enough.
 func canSetAuthors(p *testCaller, t resource) bool {
 	return !(p.admin && p.hasOwner) && requiresAction("run.authors")(p, t)
 }
@@ -132,7 +134,8 @@ func canEscalate(p *testCaller, t resource) bool {
 	return canApprove(p, t) || !(p.admin && p.hasOwner) && requiresAction("run.start")(p, t)
 }
 
-// canBreakGlass is true only for the role that the environment lists.
+// canBreakGlass reports whether p has the role that the environment allows to use an
+// emergency override.
 func canBreakGlass(p *testCaller, _ resource) bool { return p.name == "breaker" }
 
 // canApplyWorkflow reports whether p can apply the workflow for the environments

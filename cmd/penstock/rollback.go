@@ -72,7 +72,8 @@ With --wait, the exit code is 7 if the rollback does not succeed.`,
 	return withReasonFlag(cmd, &req.Reason)
 }
 
-// rollBack shows the plan of a rollback and starts exactly that plan.
+// rollBack prints the plan of a rollback and then asks the server to execute exactly
+// that plan.
 func (a *app) rollBack(ctx context.Context, req events.RollbackEnvironment, o rollbackOptions) (err error) {
 	if req.Secrets, err = a.readSecrets(*o.secrets); err != nil {
 		return err
@@ -93,7 +94,7 @@ func (a *app) rollBack(ctx context.Context, req events.RollbackEnvironment, o ro
 		return printResult(a, newRedeployOutput(req.Environment, plan), func(redeployOutput) { a.printRedeploySummary(a.stdout, plan.Environment, summary) })
 	}
 	confirm := a.interactive && !o.yes
-	if confirm || a.output != "json" { // scripts read stderr as JSON
+	if confirm || a.output != "json" { // with -o json, keep stderr parseable unless the user must confirm
 		a.printRedeploySummary(a.stderr, plan.Environment, summary)
 	}
 	if confirm {

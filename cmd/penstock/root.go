@@ -112,7 +112,7 @@ workflows, workers run the tasks, and every decision is recorded.`,
 	}
 	root.InitDefaultCompletionCmd()
 	for _, c := range root.Commands() {
-		if c.Name() == "completion" { // cobra's default prints help for any argument
+		if c.Name() == "completion" { // reject unknown shells, for which cobra would only print help
 			c.Args, c.RunE = nil, requireSubcommand
 		}
 	}

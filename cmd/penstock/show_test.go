@@ -31,7 +31,7 @@ func TestShow_UpcomingBiweeklyTimes(t *testing.T) {
 	for first.Weekday() != time.Friday {
 		first = first.AddDate(0, 0, 1)
 	}
-	for range 2 { // start a week later the second time, for the other phase
+	for range 2 { // cover both even and odd starting weeks
 		trigger := fmt.Sprintf("spec:\n  triggers: [{schedule: {cron: '0 9 * * *', rrule: 'FREQ=WEEKLY;INTERVAL=2;BYDAY=FR', from: '%s'}}]\n", first.Format(time.DateOnly))
 		got := runCLIWithStdin(t, strings.Replace(activeWorkflowYAML, "spec:\n", trigger, 1), "show", "-")
 		want := "# upcoming times for spec.triggers[0].schedule:\n"

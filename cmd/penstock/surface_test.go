@@ -71,8 +71,8 @@ func checkSurface(t *testing.T, file string, current []string) {
 	}
 }
 
-// diffSurface returns the promised lines that are missing from current, and the
-// lines that are new.
+// diffSurface returns the lines of promised that are missing from current, and the
+// lines of current that are not in promised.
 func diffSurface(promised, current []string) (missing, added []string) {
 	had, has := map[string]bool{}, map[string]bool{}
 	for _, line := range promised {
@@ -217,8 +217,8 @@ func httpSurface(t *testing.T) (lines []string) {
 		for member, is := range nestedObject(s.(jsonObject), "properties") {
 			is, line := is.(jsonObject), name+" has "+member
 			lines = append(lines, line+": "+schemaTypeName(is))
-			// Senders rely on optional members staying optional, and readers on required ones
-			// staying present.
+			// Record whether each field is required. Clients rely on optional request fields
+			// staying optional, and on required response fields staying present.
 			if slices.Contains(required, any(member)) {
 				lines = append(lines, line+" always")
 			} else {

@@ -52,7 +52,7 @@ func (a *app) watchRun(ctx context.Context, run string, stopWaiting bool) error 
 		return err
 	}
 	resumeHint := fmt.Sprintf("run %s is still running; to follow it: penstock watch %s", run, run)
-	if f, ok := errors.AsType[*failure](context.Cause(ctx)); ok { // --timeout
+	if f, ok := errors.AsType[*failure](context.Cause(ctx)); ok { // the --timeout deadline has passed
 		return f.withHint("%s", resumeHint)
 	}
 	return (&failure{exitCode: exitInterrupt, code: "interrupted", message: "interrupted"}).withHint("%s", resumeHint)

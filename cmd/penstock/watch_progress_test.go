@@ -34,7 +34,8 @@ func TestWatch_PrintsProgressAndApprovalHint(t *testing.T) {
 	if code := a.execute(t.Context(), []string{"watch", "k3f9"}); code != exitOK {
 		t.Errorf("exit %d", code)
 	}
-	// Polls are 20s apart, so only one prints progress, which is due after 30s.
+	// Progress is printed after 30s of silence and polls are 20s apart, so exactly one
+	// progress line is expected.
 	if want := "… build 1m | compiling b\nhint: penstock approve " + runID + " approve\n"; stderr.String() != want {
 		t.Errorf("got %q\nwant %q", stderr.String(), want)
 	}

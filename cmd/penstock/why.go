@@ -87,9 +87,10 @@ func (a *app) printUndelivered(lines []string) {
 	}
 }
 
-// describeWait returns the sentences that describe a wait reason as of a time, with
-// local times. If the typed fields do not reproduce the server's summary, the server
-// is of another version, and the result is the summary, with typed set to false.
+// describeWait returns the sentences that describe a wait reason as of a given time,
+// in the local time zone. If rendering r's structured fields does not reproduce the
+// server's summary, the server runs a different version. In that case it returns the
+// summary unchanged and sets typed to false.
 func (a *app) describeWait(r events.WaitReason, asOf time.Time) (sentences []string, typed bool) {
 	if r.Summary != render.Paragraph(render.Wait(&r, render.Clock{Now: asOf})) {
 		return []string{r.Summary}, false
@@ -107,7 +108,7 @@ func (a *app) printWaitReason(r events.WaitReason) {
 	}
 	shown := strings.Join(sentences, "\n")
 	if typed && r.What == events.WaitApproval && r.Code != events.WaitCodeBlocked {
-		shown += "\n" + strings.Join(r.Missing, "; ") // the headline may state them as a count
+		shown += "\n" + strings.Join(r.Missing, "; ") // the first sentence already summarizes the missing approvals
 	}
 	isShown := func(detail string) bool { return strings.Contains(shown, detail) }
 	for _, rule := range r.Rules {

@@ -67,7 +67,7 @@ type Queue struct {
 const (
 	WorkersNone = "none"
 	WorkersBusy = "busy"
-	WorkersFree = "free" // tasks that stay queued are not reaching the workers
+	WorkersFree = "free" // workers have free slots, so tasks that stay queued are not reaching them
 )
 
 // Degradations lists the components that can fail while an engine stays ready.

@@ -108,7 +108,7 @@ func commentToDescription(name string, c *ast.CommentGroup) string {
 	if text == "" {
 		return ""
 	}
-	if first, _, _ := strings.Cut(text, " "); strings.HasSuffix(first, ":") || !strings.ContainsAny(first, ",:") { // otherwise it is a literal value
+	if first, _, _ := strings.Cut(text, " "); strings.HasSuffix(first, ":") || !strings.ContainsAny(first, ",:") { // capitalize the first word, unless it starts a list of literal values
 		r, n := utf8.DecodeRuneInString(text)
 		text = string(unicode.ToUpper(r)) + text[n:]
 	}

@@ -72,7 +72,7 @@ func newOperation(schemas huma.Registry, of service.Operation, route service.Rou
 		name, initial, _ := strings.Cut(field, "=")
 		name, must := strings.CutSuffix(name, "!")
 		defaults[name], required[name], order[name] = initial, must, 1+len(order)
-		if _, known := of.Takes.FieldByNameFunc(func(s string) bool { return strings.EqualFold(s, name) }); !known { // see translateRequest
+		if _, known := of.Takes.FieldByNameFunc(func(s string) bool { return strings.EqualFold(s, name) }); !known { // an HTTP-only parameter, which translateRequest converts
 			o.addParam(name, "query", false, &huma.Schema{Type: huma.TypeString, Description: periodParamDocs[name]}, initial)
 		}
 	}
@@ -80,7 +80,7 @@ func newOperation(schemas huma.Registry, of service.Operation, route service.Rou
 	for _, f := range reflect.VisibleFields(of.Takes) {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		s, must := o.fieldSchema(f, name)
-		name = strings.TrimSuffix(name, "Ms") // HTTP uses seconds
+		name = strings.TrimSuffix(name, "Ms") // durations are in seconds over HTTP
 		initial, takes := defaults[name]
 		must = must || required[name]
 		switch {
@@ -172,7 +172,7 @@ func (o *operation) fieldSchema(f reflect.StructField, name string) (s *huma.Sch
 			s.MaxLength = &n
 		case key == "max" && s.Type == huma.TypeArray:
 			s.MaxItems = &n
-		case key == "oneof" && name != "status": // status is a plain string in generated clients
+		case key == "oneof" && name != "status": // status has no enum, so that it is a plain string in generated clients
 			for word := range strings.FieldsSeq(value) {
 				s.Enum = append(s.Enum, word)
 			}

@@ -133,7 +133,7 @@ func TestDocumentation_CurlCommandsWork(t *testing.T) {
 		if strings.HasPrefix(c.route, "GET /v1/events") {
 			f.respond = func(_ context.Context, _ string, _ []byte) events.Answer {
 				if f.callCount() > 1 {
-					cancel() // the stream has started and would never end
+					cancel() // cancel the request, because an event stream never ends
 				}
 				return events.Answer{Status: events.StatusApplied, Result: []byte(`{}`)}
 			}
@@ -179,7 +179,7 @@ func TestHTTPPage_ListsRoutesAndFields(t *testing.T) {
 		}
 	}
 	slices.SortFunc(rows, func(a, b []string) int {
-		of := func(row []string) string { // by path; probes come last
+		of := func(row []string) string { // returns a sort key that orders rows by path, then by method
 			method, path, _ := strings.Cut(strings.Trim(row[0], "`"), " ")
 			return path + method
 		}

@@ -226,7 +226,7 @@ func TestRunLifecycle_OverHTTP(t *testing.T) {
 		return id != "" && slices.Contains(seen, "approval.requested")
 	})
 
-	// An approval is bound to the content that was shown.
+	// An approval must name the digest of the content that the approver saw.
 	var why events.WhyView
 	s.send("li", "GET /v1/runs/"+run.ID[:12]+"/why", "", 200, &why)
 	if len(why.Waiting) != 1 || why.Waiting[0].Content == "" {
@@ -257,7 +257,7 @@ func TestRunLifecycle_OverHTTP(t *testing.T) {
 		t.Errorf("the run is %s, %s", run.Status, run.Outcome)
 	}
 
-	// The records verify.
+	// The run's records pass verification.
 	var records events.Records
 	var audit events.Verification
 	s.send("marta", "GET /v1/runs/"+run.ID+"/records", "", 200, &records)
@@ -298,7 +298,7 @@ func TestPublishEvent_StartsRun(t *testing.T) {
 	s.send("admin", "POST /v1/definitions", applyRequestBody(releaseYAML), 200, nil)
 	const event = `{"specversion":"1.0","id":"1","source":"ci.example.com/shop","type":"com.example.commit","data":{"commit":"abc"}}`
 	s.send("ci.example.com", "POST /v1/events", event, 202, nil, "Content-Type", events.ContentType)
-	s.send("ci.example.com", "POST /v1/events", event, 202, nil, "Content-Type", events.ContentType) // the same event
+	s.send("ci.example.com", "POST /v1/events", event, 202, nil, "Content-Type", events.ContentType) // a duplicate event is accepted too
 	s.send("ci.example.com", "POST /v1/events", `{"commit":"def"}`, 202, nil, "Ce-Specversion", "1.0", "Ce-Id", "2", "Ce-Source", "ci.example.com", "Ce-Type", "com.example.commit")
 	batch := "[" + strings.Replace(event, `"id":"1"`, `"id":"3"`, 1) + "," + strings.Replace(event, `"id":"1"`, `"id":"4"`, 1) + "]"
 	s.send("ci.example.com", "POST /v1/events", batch, 202, nil, "Content-Type", "application/cloudevents-batch+json")
@@ -330,7 +330,7 @@ func TestPublishEvent_StartsRun(t *testing.T) {
 	s.send("a stranger", "GET /v1/runs", "", 401, nil)
 	s.send("marta", "POST /v1/runs", `{"workflow":"release","inputs":{"commit":"abc"}}`, 403, nil, "Origin", "https://evil.example")
 	s.send("a stranger", "GET /readyz", "", 200, nil)
-	s.send("a stranger", "GET /metrics", "", 200, nil) // from this host
+	s.send("a stranger", "GET /metrics", "", 200, nil) // local clients need no token
 	s.send("a stranger", "GET /metrics", "", 401, nil, "X-Forwarded-For", "192.0.2.1")
-	s.send("nobody", "GET /metrics", "", 200, nil, "X-Forwarded-For", "192.0.2.1") // as Prometheus does behind a proxy
+	s.send("nobody", "GET /metrics", "", 200, nil, "X-Forwarded-For", "192.0.2.1") // any user's token is enough for a remote client such as Prometheus
 }

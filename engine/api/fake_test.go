@@ -28,7 +28,7 @@ type fakeService struct {
 	mu         sync.Mutex
 	calls      []serviceCall
 	ingested   []*events.Event
-	publishers []string // one for each event in ingested
+	publishers []string // the publisher of each event in ingested
 	respond    func(ctx context.Context, verb string, body []byte) events.Answer
 	ingestErr  func(n int) error // result for the nth event
 }
@@ -138,7 +138,8 @@ func doRequest(t testing.TB, h http.Handler, token, route, body string, headers 
 	return w
 }
 
-// wantProblem checks that a response is a problem, and returns it.
+// wantProblem checks that a response is an RFC 9457 error, and returns the decoded
+// error.
 func wantProblem(t *testing.T, w *httptest.ResponseRecorder, status int, code string) problem {
 	t.Helper()
 	var p problem

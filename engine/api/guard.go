@@ -135,7 +135,8 @@ func newOriginCheck(externalURL string) *http.CrossOriginProtection {
 	return p
 }
 
-// authorizeRequest returns the problem for which a request is rejected, or nil.
+// authorizeRequest returns the error response for a request that must be rejected,
+// or nil if the request is allowed.
 func (s *server) authorizeRequest(r *http.Request, route string) *problem {
 	if err := s.originCheck.Check(r); err != nil && !isFlagRoute(route) {
 		return newProblem(http.StatusForbidden, events.CodeDenied, "cross-origin request denied: "+err.Error())

@@ -19,9 +19,9 @@ import (
 const flagChangesRoute = "GET /flags/{environment}/changes"
 
 const (
-	maxFlagStreams   = 10_000           // concurrent streams; further pages work without one
+	maxFlagStreams   = 10_000           // limit on concurrent streams; further pages get no change notifications
 	flagPollInterval = time.Second      // how often a stream checks for changes
-	maxEvaluationAge = 10 * time.Second // how long before subscribing a page may have evaluated its flags
+	maxEvaluationAge = 10 * time.Second // maximum expected delay between a page's flag evaluation and its subscription
 )
 
 // Tickets issues and checks the tickets with which clients subscribe to flag
@@ -53,7 +53,7 @@ func (s *server) flagEventStreams(who caller, environment string) []eventStream 
 // streamFlagChanges notifies a page when to evaluate its flags again.
 func (s *server) streamFlagChanges(w http.ResponseWriter, r *http.Request) {
 	name, ticket := r.PathValue("environment"), r.URL.Query().Get("ticket")
-	currentFlags := func() *flags.Set { // nil if the client may not read them
+	currentFlags := func() *flags.Set { // returns nil if the client may not read the environment's flags
 		if s.o.Tickets == nil {
 			return nil
 		}

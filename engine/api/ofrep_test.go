@@ -85,7 +85,7 @@ func TestOFREP_Evaluate(t *testing.T) {
 		{"t-client", evaluateOne + "banner", `{"context":{"a":"` + strings.Repeat("x", maxContextBytes) + `"}}`, 400, `{"key":"banner","errorCode":"INVALID_CONTEXT","errorDetails":"the context is larger than 65536 bytes"}`},
 		{"t-client", evaluateOne + "baner", `{}`, 404, `{"key":"baner","errorCode":"FLAG_NOT_FOUND","errorDetails":"flag baner not found"}`},
 		{"t-client", "POST /flags/prod/ofrep/v1/evaluate/flags/banner", `{}`, 404, `{"key":"banner","errorCode":"FLAG_NOT_FOUND","errorDetails":"environment \"prod\" not found"}`},
-		{"t-live", "POST /flags/live/ofrep/v1/evaluate/flags/banner", `{}`, 200, `{"key":"banner","value":true,"variant":"on","reason":"STATIC"}`}, // a former name
+		{"t-live", "POST /flags/live/ofrep/v1/evaluate/flags/banner", `{}`, 200, `{"key":"banner","value":true,"variant":"on","reason":"STATIC"}`}, // "live" is a former name of the environment
 		{"t-client", evaluateAll, `{"context":{}}`, 200, `{"flags":[{"key":"banner","value":true,"variant":"on","reason":"STATIC"},` +
 			`{"key":"new-checkout","errorCode":"TARGETING_KEY_MISSING","errorDetails":"a targetingKey is required: 50% of users get new-checkout"}]}`},
 	} {

@@ -138,7 +138,7 @@ func (s *server) serveOperation(w http.ResponseWriter, r *http.Request, o *opera
 	w.WriteHeader(status)
 	w.Write(result) // fails only if the client disconnected
 	if h.Get("Content-Type") == "application/json" {
-		w.Write([]byte("\n")) // for terminals
+		w.Write([]byte("\n")) // end with a newline for readability in a terminal
 	}
 	return nil
 }
@@ -260,7 +260,7 @@ func (o *operation) translateRequest(req map[string]any) (err error) {
 	}
 	if o.Decision != "" {
 		req["decision"] = o.Decision
-		for name, v := range req { // clients that send every field send null or the zero time for notBefore
+		for name, v := range req { // only a nonzero notBefore defers an approval; some clients always send the field
 			text, _ := v.(string)
 			if at, _ := time.Parse(time.RFC3339, text); strings.EqualFold(name, "notBefore") && !at.IsZero() {
 				req["decision"] = events.Defer

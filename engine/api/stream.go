@@ -90,7 +90,7 @@ func (s *server) parseStreamQuery(r *http.Request) (q events.ReadEvents, err err
 	}
 	q.Limit = pageSize
 	cursor := params.Get("after")
-	if last := r.Header.Get("Last-Event-ID"); last != "" { // a reconnecting client still uses its original URL
+	if last := r.Header.Get("Last-Event-ID"); last != "" { // the header overrides the query, because a client reconnects with its original URL
 		cursor = last
 	}
 	if q.End = cursor == ""; !q.End {
@@ -163,10 +163,10 @@ type sseWriter struct {
 	convert func(events.Event) []events.Event // maps an event to the events that the client gets
 }
 
-// sendPage sends a page of events, each with the cursor that follows it; the last
-// one has the page's cursor. If the page skipped filtered events, or if always is
-// set, the cursor is sent without data, which clients store without seeing a
-// message.
+// sendPage sends a page of events. The ID of each event is the cursor to resume
+// after it, and the last event gets the page's cursor. If the page ends without
+// sending that cursor, and the cursor has advanced or always is set, sendPage sends
+// an ID without data. Clients store such an ID without seeing a message.
 func (s *sseWriter) sendPage(after uint64, p events.EventPage, always bool) error {
 	var b bytes.Buffer
 	cursorSent := false // whether the page's cursor was written
@@ -177,7 +177,7 @@ func (s *sseWriter) sendPage(after uint64, p events.EventPage, always bool) erro
 			if err != nil {
 				return err
 			}
-			switch last := n == len(list)-1; { // a client that reconnects in between gets the whole group again
+			switch last := n == len(list)-1; { // only the last converted event gets an ID, so a reconnecting client misses none
 			case last && i == len(p.Events)-1:
 				cursorSent = true
 				fmt.Fprintf(&b, "id: %d\n", p.Next)

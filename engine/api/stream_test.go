@@ -190,7 +190,7 @@ func TestEventStream_ResumesAfterLastEventID(t *testing.T) {
 func TestEventStream_ResumesMidPageWithoutDuplicates(t *testing.T) {
 	url := startStreamServer(t, newFakeEventService(3), 0)
 	ctx := contextWithTimeout(t)
-	first := readSSEMessages(t, httpGet(ctx, t, url+"/v1/events?after=0", "t-user").Body, 2) // 1 and 2, of a page of 3
+	first := readSSEMessages(t, httpGet(ctx, t, url+"/v1/events?after=0", "t-user").Body, 2) // read only the first two events of a three-event page
 	if lastCursor(first) != "2" {
 		t.Fatalf("the cursor behind event 2 is %q", lastCursor(first))
 	}

@@ -252,7 +252,7 @@ func TestStylesheet_ContrastInLightAndDark(t *testing.T) {
 		if strings.HasSuffix(where, " .node") { // icons need less contrast than text
 			least = 3
 		}
-		for _, state := range []string{"people", "work", "good", "bad", "still"} { // each status redefines the short color tokens
+		for _, state := range []string{"people", "work", "good", "bad", "still"} { // each status class overrides some color variables
 			for name, value := range states[state] {
 				tokens[name] = value
 			}

@@ -182,8 +182,8 @@ func formatAuditFields(e events.AuditEntry) string {
 	return strings.Join(parts, " · ")
 }
 
-// setNotedDocuments replaces the lists of documents in the fields of a note with
-// their names.
+// setNotedDocuments replaces the document lists in the fields of an audit log entry
+// with the names of the changed and removed definitions.
 func setNotedDocuments(fields map[string]any, note service.ApplyNote) {
 	for _, name := range []string{"changed", "removed", "documents"} {
 		delete(fields, name)

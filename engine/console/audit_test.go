@@ -112,7 +112,7 @@ func TestVerification_RunsInBackground(t *testing.T) {
 		t.Errorf("asked for %+v", q)
 	}
 	assertPageShows(t, httpGet(h, "marta's", "/audit"), "Verification in progress", "marta started it")
-	postForm(h, "/audit/verify", nil) // ignored: one is already running
+	postForm(h, "/audit/verify", nil) // ignored, because a verification is already running
 	over <- events.AuditReport{Problems: []string{"run r1: record 3 was changed"}}
 	for limit := time.Now().Add(time.Minute); ; {
 		w := httpGet(h, "marta's", "/audit")

@@ -19,7 +19,7 @@ type definitionsBody struct {
 	Kinds   []definitionGroup
 	Sources []events.DefinitionSource
 	Owner   string // the source that can apply any definition
-	Wide    int    // number of permissions that are broader than they appear while there is no owner
+	Wide    int    // number of permissions whose restrictions are not fully enforced until there is an owner
 }
 
 // definitionGroup holds the definitions of one kind.

@@ -26,7 +26,8 @@ type environmentBody struct {
 	Rules    []environmentRule
 	Holder   *events.RunView // the run that holds the lock
 	Canary   []*canaryMetric // the analysis metrics of that run's deployment
-	// The user's permissions.
+	// Hold, Free and Retry are whether the user may hold the environment, unlock it and
+	// redeploy to it.
 	Hold, Free, Retry accessCheck
 }
 

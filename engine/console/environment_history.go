@@ -12,7 +12,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// How many deployments the history lists by default, and on request.
+// The number of deployments that the history lists by default, and when the user
+// asks for more.
 const (
 	defaultHistoryLimit = 10
 	maxHistoryLimit     = 200
@@ -74,7 +75,7 @@ func (b *environmentBody) readHistory(v *userRequest, defs *activeDefinitions) {
 	}
 	completed := queryRequired[events.History](v, events.VerbEnvHistory, events.ReadHistory{Environment: b.Name, Limit: limit + 1}).Deployments
 	all := queryRequired[events.History](v, events.VerbEnvHistory, events.ReadHistory{Environment: b.Name, Limit: limit + 1, All: true}).Deployments
-	offerable := map[string]bool{} // by ID; each version once, and not the live one
+	offerable := map[string]bool{} // IDs of rollback candidates: one deployment for each version that is not live
 	if len(completed) > 0 {
 		b.Last, b.Reverted = &completed[0], isReverted(completed)
 		b.Retry = b.mayRedeploy(v, defs, b.Last.Workflow)

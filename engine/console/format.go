@@ -53,8 +53,9 @@ func runBadge(r events.RunView) badge {
 	return cmp.Or(activityBadges[r.Doing], activityBadges[events.DoingWorking])
 }
 
-// statusReason returns a one-line explanation of a run's status. If a run ended
-// with a message of its own, that is all, because the badge shows the outcome.
+// statusReason returns a one-line explanation of a run's status. If the run ended
+// with its own message, it returns only that message, because the badge already
+// shows the outcome.
 func statusReason(r events.RunView) string {
 	end := r.End
 	switch {

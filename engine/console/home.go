@@ -132,7 +132,7 @@ func (v *userRequest) listPendingRuns() (all []events.RunView, err error) {
 	for q := (events.ListRuns{Status: run.StatusWaiting, Mine: true, Limit: 1000}); ; {
 		list, err := queryService[events.RunList](v, events.VerbList, q)
 		for _, r := range list.Runs {
-			r.You = true // the service may not have had time to set it
+			r.You = true // the service omits this field if the query runs out of time
 			all = append(all, r)
 		}
 		if err != nil || list.Next == "" || list.Next == q.Cursor {

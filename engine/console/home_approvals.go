@@ -61,7 +61,7 @@ func (v *userRequest) loadApprovalDetails(a *pendingApproval, envs []events.Envi
 		return
 	}
 	w := a.Approval.WaitReason
-	a.Need = render.Sentence(render.Wait(&w, serverClock())[0]) // the warnings are listed as facts
+	a.Need = render.Sentence(render.Wait(&w, serverClock())[0]) // use only the first sentence; warnings are shown separately
 	a.Unusual = len(b.Run.Glass) > 0 || w.Content == ""
 	a.Said = "No decisions yet."
 	var approved []string

@@ -157,7 +157,7 @@ func parseTemplates() map[string]*template.Template {
 	all := map[string]*template.Template{}
 	names, err := fs.Glob(templateFiles, "pages/[a-z]*.html")
 	if err != nil {
-		panic(err) // only a malformed pattern fails
+		panic(err) // Glob fails only if the pattern is malformed
 	}
 	for _, file := range names {
 		t := template.New("")

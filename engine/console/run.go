@@ -55,9 +55,9 @@ func runPage(v *userRequest) page {
 		}
 	}
 	if b.Approval = newApprovalPanel(v, &b); b.Approval != nil {
-		changes, _ := queryService[events.Changes](v, events.VerbChanges, events.AskChanges{Run: b.Run.ID}) // optional: the page still shows the digests
+		changes, _ := queryService[events.Changes](v, events.VerbChanges, events.AskChanges{Run: b.Run.ID}) // ignore errors: without commits, the page still shows the digests
 		b.Brings = slices.DeleteFunc(changes.Changes, func(c events.ChangeView) bool { return !slices.Contains(b.Approval.Environments, c.Environment) })
-	} else if b.Shown.State != "" && !strings.Contains(v.Header.Get("Accept"), "text/event-stream") { // log lines have their own stream
+	} else if b.Shown.State != "" && !strings.Contains(v.Header.Get("Accept"), "text/event-stream") { // live updates skip the log, because the browser polls for it separately
 		from, _ := strconv.Atoi(v.FormValue("from")) // 0 selects the end of the log
 		b.Log = &logPage{Run: b.Run.ID, State: b.State, Good: b.Shown.Outcome == events.Succeeded, Parts: branchPaths(&b.Run, b.State)}
 		readLog(v, b.Log, from)

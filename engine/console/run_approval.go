@@ -26,7 +26,7 @@ type approvalPanel struct {
 	Mine    *events.DecisionView  // the user's latest decision, unless it is stale
 	Others  []string              // users that the decision can be delegated to
 	Soon    bool                  // Mine is deferred and has not taken effect yet
-	Shown   string                // Bound as JSON, which the form sends back
+	Shown   string                // JSON of the values being approved, which the form submits to detect changes
 	Attempt string                // idempotency ID, so that submitting the form twice makes one decision
 }
 
@@ -54,7 +54,7 @@ func newApprovalPanel(v *userRequest, b *runBody) *approvalPanel {
 			continue
 		}
 		if decisionCount++; visit == 0 && a.Since != nil && d.At.Before(*a.Since) {
-			continue // belongs to an earlier canary step
+			continue // the decision belongs to an earlier canary step
 		}
 		a.Said = append(slices.DeleteFunc(a.Said, func(old events.DecisionView) bool { return old.By == d.By }), d)
 	}

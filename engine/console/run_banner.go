@@ -22,7 +22,7 @@ func newStatusBanner(b *runBody) statusBanner {
 	if b.Run.Status == "done" {
 		return finishedRunBanner(b)
 	}
-	reasons := b.Why.Waiting // unlike those of b.Run, they include the progress of tasks
+	reasons := b.Why.Waiting // unlike b.Run.Waiting, these reasons include task progress
 	if i := slices.IndexFunc(reasons, func(w events.WaitReason) bool { return w.What == events.WaitApproval }); i > 0 {
 		reasons = append([]events.WaitReason{reasons[i]}, slices.Delete(slices.Clone(reasons), i, i+1)...)
 	}
@@ -45,7 +45,7 @@ func newStatusBanner(b *runBody) statusBanner {
 	case events.WaitPaused:
 		s.Icon = "pause"
 	case events.WaitHeld, events.WaitPool:
-		if s.Tone, s.Icon = "bad", "warn"; first.What == events.WaitHeld && first.Environment != "" { // held by a window or by a flag that is off
+		if s.Tone, s.Icon = "bad", "warn"; first.What == events.WaitHeld && first.Environment != "" { // a closed deployment window or a disabled flag is not an error
 			s.Tone, s.Icon = "still", "pause"
 		}
 	}

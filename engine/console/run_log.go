@@ -74,7 +74,7 @@ func readLog(v *userRequest, p *logPage, from int) {
 		more = p.readMore(v, 0)
 		p.trimToPage(from)
 	}
-	if from == 0 && len(p.Lines) == 0 { // the output that was indexed may have been deleted
+	if from == 0 && len(p.Lines) == 0 { // the indexed output may have been deleted, so read from the start
 		p.position = logPosition{}
 		more = p.readMore(v, 0)
 	}

@@ -37,7 +37,7 @@ func (p fakeLogService) Handle(ctx context.Context, who service.Principal, verb 
 		out.Next++
 	}
 	out.Done = len(out.Chunks) == 0
-	result, _ := json.Marshal(out) // plain data
+	result, _ := json.Marshal(out) // cannot fail: the fields are simple values
 	return events.Answer{Status: events.StatusApplied, Result: result}
 }
 

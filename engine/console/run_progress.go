@@ -13,7 +13,7 @@ import (
 // progressNode is a state in the progress diagram of a run.
 type progressNode struct {
 	State string
-	Class string // "done", "now people gate", "next"
+	Class string // CSS classes, such as "done", "now people gate" or "next"
 	Icon  string
 	Small []string
 	Since *time.Time // when the run entered the state; set only for the current one
@@ -64,7 +64,7 @@ func enteredNode(r *events.RunView, s events.Step, last bool) progressNode {
 	switch {
 	case s.Outcome != "" && s.Outcome != events.Succeeded && s.Kind != "final":
 		p.Class, p.Icon, p.Is = "now bad", "x", render.Outcome(s.Outcome)
-		if s.Outcome == events.Superseded { // not a failure
+		if s.Outcome == events.Superseded { // a superseded run is not shown as failed
 			p.Class, p.Icon = "now still", "slash"
 		}
 		p.Small = append([]string{strings.ToLower(render.OutcomeLabel(s.Outcome))}, p.Small...)

@@ -55,7 +55,7 @@ func (c *console) signOut(w http.ResponseWriter, r *http.Request) {
 	if who, ok := c.authenticate(r); ok {
 		v := &userRequest{Request: r, console: c, user: who}
 		if _, err := v.callService(events.VerbEndSession, events.EndSession{Session: events.SessionID(cookieValue(r, sessionCookie))}); err != nil && httpStatusOf(err) != http.StatusNotFound {
-			c.writePage(w, who.Name, errorPage(err)) // otherwise the user would leave while still signed in
+			c.writePage(w, who.Name, errorPage(err)) // show the error, so that the user knows that the session is still active
 			return
 		}
 	}

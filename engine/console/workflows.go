@@ -33,7 +33,7 @@ func workflowsPage(v *userRequest) page {
 				}
 			}
 		}
-		row.To = slices.Compact(row.To) // each named artifact has its own placement
+		row.To = slices.Compact(row.To) // an environment is listed once for each named artifact
 		rows = append(rows, row)
 	}
 	return page{Name: "workflows", Title: "Workflows", Tab: "/workflows", Command: "penstock definitions workflow", Body: rows}
@@ -87,7 +87,7 @@ func workflowPage(v *userRequest) page {
 	b.Problems = defs.findUnservedTasks(&info, name)
 	b.Runs = queryRequired[events.RunList](v, events.VerbList, events.ListRuns{Workflow: name, Limit: maxWorkflowRuns}).Runs
 	b.workflowChange, _ = cachedQuery(defs, "change "+name, func() (workflowChange, error) { return v.loadLastChange(name), v.pageErr })
-	if b.Last == nil || b.Last.Since == nil { // not in the audit log yet, so do not cache it
+	if b.Last == nil || b.Last.Since == nil { // the change is not in the audit log yet, so do not cache the result
 		defs.queryCache.Delete("change " + name)
 	}
 	return page{Name: "workflow", Title: name, Tab: "/workflows", Command: "penstock show " + name, Body: b}

@@ -111,7 +111,8 @@ func (l *envFixture) forceUnlock(id, by string) env.Transition {
 	return l.applyInput(record.Input{ID: id, Kind: record.InEnvFree, By: by})
 }
 
-// answerNext answers the first pending message.
+// answerNext responds to the first message in the environment's outbox with the
+// given status.
 func (l *envFixture) answerNext(status string) env.Transition {
 	l.t.Helper()
 	if len(l.state.Outbox) == 0 {
@@ -210,7 +211,7 @@ func TestEnvironment_RequeuesRunThatRequestsAgainBeforeDeclining(t *testing.T) {
 	l := newEnvFixture(t)
 	l.requestLock("a")
 	l.requestLock("b")
-	expectStatus(t, l.requestLock("a"), events.StatusApplied, true) // the run has not received its first grant yet
+	expectStatus(t, l.requestLock("a"), events.StatusApplied, true) // a repeated request is recorded while the run's first grant is unanswered
 	expectStatus(t, l.requestLock("a"), events.StatusAlready, false)
 	l.answerNext(events.StatusRefused)
 	l.expectHolder("b", 2, "a")
@@ -339,7 +340,7 @@ func TestStepEvent_MatchesTriggers(t *testing.T) {
 				a, _ := json.Marshal(want)
 				b, _ := json.Marshal(m.Input.Start.Inputs)
 				if len(want) == 0 {
-					b = a // none at all
+					b = a // treat nil and empty inputs as equal
 					ok = ok && len(m.Input.Start.Inputs) == 0
 				}
 				if !ok || string(a) != string(b) || m.ID != e.Runs[i] || m.Input.By != "event:forge" || m.Input.Start.Cause == nil || m.Input.Start.Cause.ID != "1" {
@@ -477,7 +478,7 @@ func TestEnvironment_RedeployedArtifactKeepsItsSource(t *testing.T) {
 	if e.Deployed.Source != one || !slices.Equal(e.Sources(), []record.Source{one, two}) {
 		t.Errorf("what runs was built from %+v; known are %+v", e.Deployed.Source, e.Sources())
 	}
-	deploy("r4", "a1", two) // deployed by a run that built something else
+	deploy("r4", "a1", two) // a later deployment must not overwrite the artifact's known source
 	if e.Deployed.Source != one {
 		t.Errorf("what runs was built from %+v, which only its build knows", e.Deployed.Source)
 	}

@@ -31,8 +31,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Transition is the result of a step; see run.Transition. State is a pointer to the
-// aggregate's state, such as *Environment or *Event.
+// Transition is the result of applying one input to an aggregate; see
+// run.Transition. State is a pointer to the aggregate's state, such as *Environment
+// or *Event.
 type Transition struct {
 	Record    bool
 	Answer    record.Answer
@@ -41,7 +42,8 @@ type Transition struct {
 	State     any
 }
 
-// Environment is the state of an environment.
+// Environment is the stored state of a deployment environment: its lock queue, holds
+// and deployment history.
 type Environment struct {
 	Name string `json:"name"`
 	Now  int64  `json:"t"`
@@ -50,20 +52,20 @@ type Environment struct {
 	Seen     []Seen             `json:"seen,omitempty"` // recent user commands, kept to detect retries
 
 	Holds     []Hold         `json:"holds,omitempty"`     // active holds, oldest first
-	Lookers   []Looker       `json:"lookers,omitempty"`   // runs that are subscribed to whether the environment is open
+	Lookers   []Looker       `json:"lookers,omitempty"`   // runs that are notified when the environment opens or closes
 	Succeeded []Success      `json:"succeeded,omitempty"` // artifacts that succeeded here, newest first
 	Asked     []record.Proof `json:"asked,omitempty"`     // pending queries for artifacts that have not succeeded here yet
 	NextAt    int64          `json:"next,omitempty"`      // when the next timer input is due, in Unix milliseconds
-	Flag      *Flag          `json:"flag,omitempty"`      // for a flag placement: the flag's status
+	Flag      *Flag          `json:"flag,omitempty"`      // set only if this aggregate tracks a feature flag in an environment
 
 	History  *History  `json:"history,omitempty"`  // nil for a flag, and in records of data format 1; see Versions
-	Watchers []Watcher `json:"watchers,omitempty"` // oldest first
-	Received []string  `json:"received,omitempty"` // IDs of the latest reports and watch requests
+	Watchers []Watcher `json:"watchers,omitempty"` // waiting runs to notify when their versions become outdated, oldest first
+	Received []string  `json:"received,omitempty"` // IDs of the latest reports and watch requests, kept to detect duplicates
 
-	spec              *workflows.Environment // its active definition; nil if there is none
+	spec              *workflows.Environment // the environment's active definition; nil if there is none
 	inputClock        int64                  // wall-clock time from the input; see wallClock
 	displayName       string                 // the environment's current name
-	definedPercentage int                    // for a flag placement: the percentage that applies until a run releases the flag
+	definedPercentage int                    // for a feature flag: the percentage that applies until a run releases the flag
 }
 
 // wallClock returns the wall-clock time, which windows and holds use. Now can be
@@ -167,8 +169,9 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 			e.addWatcher(in.Watch)
 		}
 	case record.InEnvResumed:
-		// Targets reject a grant below the highest that they have seen, which may be among
-		// the lost records. Unix seconds are higher than that, even after a second restore.
+		// Targets reject a grant number below the highest that they have seen, and the
+		// record of that grant may have been lost. Continue from the Unix time in seconds,
+		// which exceeds every earlier grant number, even after a second restore.
 		e.Last = max(e.Last, e.Now/1000)
 	case record.InFlagShare:
 		if status, reason := e.setFlagPercentage(in.Share, t, v); status != events.StatusApplied {
@@ -207,7 +210,7 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 		if !e.handleProofRequest(in.Proof) {
 			skip(events.StatusAlready, "", "")
 		}
-	case record.InTimer: // recorded only if it changes something
+	case record.InTimer: // a timer input is recorded only if it changes the state
 	default:
 		skip(events.StatusError, events.CodeInvalid, fmt.Sprintf("an environment does not accept %q requests", in.Kind))
 	}
@@ -228,8 +231,8 @@ func StepEnvironment(cat *workflows.Catalog, name string, prev *Environment, v i
 }
 
 // enqueueRun adds a run to the lock queue. It returns false for a duplicate request.
-// A status subscriber that requests the lock is notified as a queued run from then
-// on.
+// If the run was subscribed to the environment's status, the subscription ends,
+// because queued runs receive the status anyway.
 func (e *Environment) enqueueRun(r *record.EnvRequest) bool {
 	lastStatus := e.unsubscribe(r.Run)
 	asked := e.enqueue(r.Run, r.State, e.Now, environmentGrant)
@@ -349,8 +352,8 @@ func (e *Environment) grantNext(common Door) {
 }
 
 // Summary returns the parts of the state that are stored in the record header.
-// Environments are always loaded, because there are few of them and their whole
-// state is queried.
+// Environments are always kept in memory, because there are few of them and queries
+// need their whole state.
 func (e *Environment) Summary() record.Summary {
 	return record.Summary{Due: e.NextDeadline(), Busy: true}
 }

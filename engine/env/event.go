@@ -16,7 +16,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Event is the state of an incoming event.
+// Event is the stored state of an incoming event: the runs that it starts or
+// signals, and why.
 type Event struct {
 	Cause   events.Cause  `json:"cause"`
 	Now     int64         `json:"t"`
@@ -187,8 +188,8 @@ func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.E
 		m.recordError(where + ": " + err.Error())
 		return
 	}
-	// The ID includes the publisher, because a user can claim any source and must not be
-	// able to preempt the event that the real source publishes.
+	// The run ID includes the publisher. Otherwise a user, who can claim any event
+	// source, could take the ID of the run that the real source's event would start.
 	id := record.Derive("run", m.publisher, ev.Source, ev.ID, name, i)
 	m.event.Runs = append(m.event.Runs, id)
 	m.event.Reasons = append(m.event.Reasons, where+" starts run "+id)
@@ -225,7 +226,7 @@ func hasMissingRef(scope map[string]any, refs [][]string) bool {
 		for _, name := range ref {
 			m, ok := v.(map[string]any)
 			if !ok {
-				return false // present, but not a map
+				return false // the value exists but is not a map, so no field is missing
 			}
 			if v, ok = m[name]; !ok {
 				return true

@@ -23,8 +23,9 @@ type Off struct {
 	At     int64  `json:"t"`
 }
 
-// describe returns the stored sentence for a flag that is off. It is compared with the
-// one that was last sent to a run, so it must not be reworded.
+// describe returns a sentence that says who turned the flag off and why. The
+// sentence is stored and later compared to detect changes, so it must not be
+// reworded.
 func (o *Off) describe() string {
 	text := "it was switched off by " + o.By
 	if o.Reason != "" {
@@ -33,8 +34,8 @@ func (o *Off) describe() string {
 	return text
 }
 
-// Users returns the percentage of users who currently get the flag of a placement. e
-// is the placement's state, and may be nil.
+// Users returns the percentage of users who currently get a feature flag in an
+// environment. place is FLAG@ENVIRONMENT, and e is its state, which may be nil.
 func (e *Environment) Users(cat *workflows.Catalog, place string) int {
 	if e == nil {
 		return definedFlagPercentage(cat, place)
@@ -49,7 +50,7 @@ func (f *Flag) effectivePercentage(defined int) int {
 		return defined
 	case f.Off != nil:
 		return 0
-	case f.Run == "": // no run has released it
+	case f.Run == "": // no run has released the flag yet
 		return defined
 	}
 	return f.Share
@@ -90,7 +91,7 @@ func (e *Environment) setFlagPercentage(s *record.FlagShare, t *Transition, v in
 	case e.Holder == nil || e.Holder.Run != s.Run || e.Holder.Grant != s.Grant:
 		return events.StatusStale, "the run does not hold this flag's lock"
 	case s.Undo && (e.Flag == nil || e.Flag.Run != s.Run):
-		return events.StatusAlready, "" // nothing of this run is left to undo
+		return events.StatusAlready, "" // this run did not set the current percentage, so there is nothing to undo
 	case !s.Undo && e.Flag != nil && e.Flag.Share == s.Share && e.Flag.Run == s.Run:
 		return events.StatusAlready, ""
 	}

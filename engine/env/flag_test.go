@@ -9,7 +9,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// newFlagFixture returns a flag placement in the environment from newWindowedEnv.
+// newFlagFixture returns a fixture for a feature flag in the environment from
+// newWindowedEnv.
 func newFlagFixture(t *testing.T) *envFixture {
 	l := newWindowedEnv(t, "").setTime("2026-01-05T10:00:00Z")
 	l.cat.Flags = map[string]*workflows.Flag{"new-checkout": {Metadata: workflows.Metadata{Name: "new-checkout"}}}
@@ -75,7 +76,7 @@ func TestFlag_GrantReportsFlagOff(t *testing.T) {
 	}
 }
 
-// lastStatusMessage returns the status that the placement last sent to a run.
+// lastStatusMessage returns the status message that was last sent to a run.
 func (l *envFixture) lastStatusMessage() record.EnvState {
 	return *l.state.Outbox[len(l.state.Outbox)-1].Input.EnvState
 }

@@ -54,7 +54,8 @@ func (k *keyFixture) releaseKey(run string, grant int64) record.Answer {
 	return k.applyInput(record.Input{Kind: record.InKeyRelease, Key: &record.Claim{Key: "checkout", Run: run, Grant: grant}})
 }
 
-// deliverNext answers the first pending message and returns a summary of it.
+// deliverNext responds to the first message in the key's outbox and returns a
+// summary of that message.
 func (k *keyFixture) deliverNext(accepted bool) string {
 	m := k.state.Outbox[0]
 	status := events.StatusApplied

@@ -24,16 +24,16 @@ type Holder struct {
 	State string `json:"state,omitempty"`
 	Grant int64  `json:"grant,omitempty"`
 	Since int64  `json:"since"`           // Unix milliseconds
-	Asked int64  `json:"asked,omitempty"` // sequence number of its request for a key
+	Asked int64  `json:"asked,omitempty"` // sequence number of the run's request for a concurrency key
 	// Again is true if the run sent another request before it responded to its grant. If
 	// it declines that grant, it is queued again.
 	Again bool   `json:"again,omitempty"`
-	Glass bool   `json:"glass,omitempty"` // it has an emergency override, so it may enter a closed environment
-	Told  string `json:"told,omitempty"`  // the open or closed status last sent to it
-	Off   string `json:"off,omitempty"`   // the flag-off reason last sent to it
+	Glass bool   `json:"glass,omitempty"` // the run has an emergency override, so it may enter a closed environment
+	Told  string `json:"told,omitempty"`  // the open or closed status that was last sent to the run
+	Off   string `json:"off,omitempty"`   // why the feature flag is off, as last sent to the run
 
 	Priority  *record.Priority `json:"priority,omitempty"`  // set for a rollback or restart
-	Preempted bool             `json:"preempted,omitempty"` // it was asked to cancel its canary
+	Preempted bool             `json:"preempted,omitempty"` // the run was asked to cancel its canary so that a rollback can proceed
 }
 
 // grantExtractor returns the grant number in a message. ok is false if the message

@@ -9,11 +9,12 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// maxMarks is the maximum number of marks on one digest.
+// maxMarks is the maximum number of marks that can flag one artifact as bad.
 const maxMarks = 20
 
-// Marks is the state of an aggregate that holds the marks on one digest. The
-// service checks permissions, because it works out which environments they cover.
+// Marks is the state of an aggregate that holds the marks that flag one artifact as
+// bad. It does not check permissions. The service does, because only the service
+// knows which environments a user's permissions cover.
 type Marks struct {
 	Now   int64         `json:"t"`
 	Marks []record.Mark `json:"marks,omitempty"`

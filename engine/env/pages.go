@@ -9,8 +9,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// pageSize is how many deployments move to a page at a time. The environment keeps
-// at least as many in its own state.
+// pageSize is the number of old deployments that are archived in each Page. The
+// environment keeps at least that many recent deployments in its own state.
 const pageSize = 16
 
 // Page is the state of an aggregate that stores older deployments of an

@@ -9,8 +9,10 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// DoorFor is like Door, but for a rollback or restart. It may bypass the windows,
-// its own hold, and the holds of earlier rollbacks, which its own hold replaces.
+// DoorFor returns whether the environment is open to a rollback or restart. Unlike
+// Door, it ignores the deployment windows if p.SkipWindows is set. It also ignores
+// the hold that the rollback placed and the holds of earlier rollbacks, which that
+// hold replaces.
 func (e *Environment) DoorFor(spec *workflows.Environment, p record.Priority) Door {
 	view := Environment{Now: e.Now, inputClock: e.inputClock}
 	own := slices.IndexFunc(e.Holds, func(h Hold) bool { return p.Hold != "" && h.ID == p.Hold })
@@ -48,8 +50,8 @@ func (e *Environment) sortQueue() {
 	slices.SortStableFunc(e.Queue, func(a, b Holder) int { return rank(a) - rank(b) })
 }
 
-// preemptCanary asks the holder, once, to cancel its canary if a rollback waits
-// for nothing but the lock.
+// preemptCanary asks the lock holder to cancel its canary if a queued rollback is
+// blocked only by the lock. Each holder is asked at most once.
 func (e *Environment) preemptCanary(common Door) {
 	h := e.Holder
 	if h == nil || h.Preempted || h.Priority != nil || e.History == nil || e.History.Canary() == nil {

@@ -19,11 +19,12 @@ type Success struct {
 	Artifact string `json:"artifact"`
 	Run      string `json:"run"`
 	At       int64  `json:"t"`
-	Since    int64  `json:"since,omitempty"` // since when it has run continuously; 0 once it has been replaced
-	Ran      int64  `json:"ran,omitempty"`   // its longest earlier continuous run, in milliseconds
+	Since    int64  `json:"since,omitempty"` // when the artifact's current uninterrupted uptime began; 0 once it is replaced
+	Ran      int64  `json:"ran,omitempty"`   // the artifact's longest earlier uptime, in milliseconds
 
-	Source record.Source `json:"source,omitzero"` // its source, if known
-	// Revoked is record.RevokedRolledBack or record.RevokedFailed if it no longer counts.
+	Source record.Source `json:"source,omitzero"` // the repository and commit that the artifact was built from, if known
+	// Revoked is record.RevokedRolledBack or record.RevokedFailed if the artifact no
+	// longer counts as succeeded.
 	Revoked string `json:"revoked,omitempty"`
 }
 
@@ -68,7 +69,8 @@ func (e *Environment) handleProofRequest(p *record.Proof) bool {
 	return true
 }
 
-// evaluateProof returns the current response to a proof query.
+// evaluateProof returns the current response to a query about whether an artifact
+// has succeeded or soaked in this environment.
 func (e *Environment) evaluateProof(q record.Proof) record.Proof {
 	for i, s := range e.Succeeded {
 		if !runs.SameArtifact(s.Artifact, q.Artifact) {
@@ -91,17 +93,18 @@ func (e *Environment) evaluateProof(q record.Proof) record.Proof {
 	return q
 }
 
-// runningSince returns since when the i-th succeeded artifact has been running, or 0
-// if it is not.
+// runningSince returns the time at which the i-th succeeded artifact started
+// running, or 0 if it is no longer running.
 func (e *Environment) runningSince(i int) int64 {
 	s := e.Succeeded[i]
-	if i == 0 && s.Since == 0 && s.Ran == 0 { // the newest entry of a record that predates these fields
+	if i == 0 && s.Since == 0 && s.Ran == 0 { // older records lack Since and Ran, and their newest artifact is the running one
 		return s.At
 	}
 	return s.Since
 }
 
-// updateProofs notifies the runs whose pending proof has changed.
+// updateProofs reevaluates the pending queries about artifacts and notifies each run
+// whose result has changed.
 func (e *Environment) updateProofs() {
 	e.Asked = slices.DeleteFunc(e.Asked, func(q record.Proof) bool { return e.evaluateProof(q).Proven && e.sendProof(q) })
 	for i, q := range e.Asked {
@@ -136,13 +139,13 @@ func (e *Environment) endSoaksReplacedBy(by *record.Deployment) {
 // lock.
 func (e *Environment) recordSuccesses(r *record.EnvRelease) {
 	d := r.Deployed
-	if known := e.SourceOf(d.Artifact); d.Artifact != "" && (d.Source.Commit == "" || known.Located && !d.Source.Located) { // restored by a run that did not build it
+	if known := e.SourceOf(d.Artifact); d.Artifact != "" && (d.Source.Commit == "" || known.Located && !d.Source.Located) { // the run did not build the artifact, so use the source that is already known
 		d = new(*d)
 		d.Source = known
 		e.Deployed = d
 	}
 	e.endSoaksReplacedBy(d)
-	redeployed := d.Run != r.Run // an undo has restored it
+	redeployed := d.Run != r.Run // true if an undo restored another run's deployment
 	for _, entry := range e.Versions(e.spec).Recent {
 		if entry.Grant != r.Grant || entry.Status != events.DeploymentLive {
 			continue
@@ -179,8 +182,9 @@ func (e *Environment) recordSuccess(run, artifact string, source record.Source, 
 	}
 }
 
-// applyChecks revokes or restores artifacts according to the results of the states
-// that followed their deployment.
+// applyChecks applies the results of the checks that ran after a deployment. An
+// artifact that failed them no longer counts as succeeded, and a live artifact that
+// passes them counts again.
 func (e *Environment) applyChecks(r *record.EnvRelease) {
 	for _, artifact := range r.Checks.Failed {
 		e.revokeSuccess(artifact, record.RevokedFailed)
@@ -213,8 +217,8 @@ func (e *Environment) Revoked(artifact string) string {
 	return ""
 }
 
-// removeUndoneSuccesses deletes the successes of artifacts that a run has undone.
-// The other running artifacts were interrupted after the lock was granted, so their
+// removeUndoneSuccesses removes the artifacts that a run has undone from the list of
+// successes. The undone deployment interrupted the other running artifacts, so their
 // soak time restarts.
 func (e *Environment) removeUndoneSuccesses(run string, artifacts []string, grantedAt int64) {
 	kept := []Success{}

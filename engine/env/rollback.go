@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Errors of a Selector.
+// Errors that Selector methods return.
 var (
 	ErrNoVersion = errors.New("no such version")
 	ErrAmbiguous = errors.New("several runs or deployments match")
@@ -25,10 +25,10 @@ type Selection struct {
 	// first one provides the settings.
 	Sources   []record.DeploymentEntry
 	Artifacts []record.Artifact // sorted by name
-	Unmatched []string          // names that Current added, which have no earlier version
+	Unmatched []string          // names of artifacts that Current added, which have no earlier version
 
-	// A restart also covers the live names in Restarts, which have the same
-	// settings, but not the artifacts in Skipped.
+	// For a restart, Restarts names the other live artifacts that have the same settings
+	// and are restarted too. Skipped lists the live artifacts that are not restarted.
 	Restarts []string
 	Skipped  []record.LiveArtifact
 }
@@ -82,8 +82,9 @@ func (s Selector) selectBeforeStop() (Selection, error) {
 	return s.selectBefore(nil, nil)
 }
 
-// namesReplacedBy returns one artifact for each name that an unnamed artifact of
-// current has replaced, in the deployments with the given IDs, or is about to replace.
+// namesReplacedBy returns the named artifacts, one per name, that an unnamed
+// artifact of current replaces. If current went live, it searches the deployments
+// with the given IDs. Otherwise it searches the live artifacts.
 func (s Selector) namesReplacedBy(current *record.DeploymentEntry, unnamed record.Artifact, ids []string) (named []record.Artifact) {
 	add := func(a record.Artifact) {
 		if a.Name != "" && sharesSlot(s.Spec, unnamed, a) && !slices.ContainsFunc(named, func(n record.Artifact) bool { return n.Name == a.Name }) {
@@ -104,7 +105,7 @@ func (s Selector) namesReplacedBy(current *record.DeploymentEntry, unnamed recor
 				add(a)
 			}
 		}
-		if missing == 0 || d.Seq <= 1 { // imported deployments have no names
+		if missing == 0 || d.Seq <= 1 { // older deployments are imported from data format 1, which has no artifact names
 			break
 		}
 	}
@@ -146,7 +147,7 @@ func (s Selector) liveDeployments() (live []record.DeploymentEntry) {
 	if len(missing) == 0 {
 		return live
 	}
-	for d := range s.Deployments { // the others are imported
+	for d := range s.Deployments { // search the full history for live deployments imported from data format 1
 		if missing[d.ID] {
 			live = append(live, d)
 			delete(missing, d.ID)
@@ -158,8 +159,8 @@ func (s Selector) liveDeployments() (live []record.DeploymentEntry) {
 	return live
 }
 
-// selectBefore finds what each changed artifact of current replaced. Without
-// changed artifacts, it selects the last version that was live.
+// selectBefore selects the artifacts that the changed artifacts of current replaced.
+// If no artifact changed, it selects the last version that was live.
 func (s Selector) selectBefore(current *record.DeploymentEntry, changed []record.Artifact) (Selection, error) {
 	sel := Selection{Current: current}
 	changed = slices.Clone(changed)
@@ -240,7 +241,8 @@ func (s Selector) ByID(prefix string) (Selection, error) {
 	return sel, nil
 }
 
-// losesArtifact reports whether deploying some artifacts replaces a live artifact of d.
+// losesArtifact reports whether deploying artifacts would replace a live artifact of
+// d.
 func (s Selector) losesArtifact(d record.DeploymentEntry, artifacts []record.Artifact) bool {
 	return slices.ContainsFunc(s.History.Live, func(l record.LiveArtifact) bool {
 		return l.Deployment == d.ID && slices.ContainsFunc(artifacts, func(a record.Artifact) bool { return sharesSlot(s.Spec, l.Artifact, a) })
@@ -252,7 +254,7 @@ func (s Selector) losesArtifact(d record.DeploymentEntry, artifacts []record.Art
 func (s Selector) Live() (Selection, error) {
 	live := s.liveDeployments()
 	if len(live) == 0 {
-		s.Marked = func(string) bool { return false } // a mark never blocks a restart
+		s.Marked = func(string) bool { return false } // an artifact that is marked as bad can still be restarted
 		return s.selectBeforeStop()
 	}
 	d := live[0]
@@ -272,7 +274,8 @@ func (s Selector) Live() (Selection, error) {
 	return sel, nil
 }
 
-// lastDeployed returns the newest completed deployment that lists a name, or nil.
+// lastDeployed returns the newest completed deployment that includes the named
+// artifact, or nil.
 func (h *History) lastDeployed(name string) *record.DeploymentEntry {
 	for _, d := range slices.Backward(h.Recent) {
 		if d.LiveAt > 0 && !d.Undone && slices.ContainsFunc(d.Artifacts, func(a record.Artifact) bool { return a.Name == name }) {
@@ -282,8 +285,9 @@ func (h *History) lastDeployed(name string) *record.DeploymentEntry {
 	return nil
 }
 
-// RestartDue reports whether a live artifact was last deployed or restarted with a
-// target fingerprint other than the given one.
+// RestartDue reports whether the target's settings have changed since a live
+// artifact was last deployed or restarted. target is the fingerprint of the current
+// settings.
 func (h *History) RestartDue(target string) bool {
 	return slices.ContainsFunc(h.Live, func(l record.LiveArtifact) bool {
 		last := h.lastDeployed(l.Name)

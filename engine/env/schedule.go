@@ -135,8 +135,8 @@ func (s *Schedule) syncWithCatalog(cat *workflows.Catalog) bool {
 	return true
 }
 
-// correctNextFiring moves the next firing earlier if a clock that was ahead had
-// postponed it, and reports whether it did.
+// correctNextFiring recomputes the next firing time from the wall clock, in case it
+// was set while the clock was ahead. It reports whether the firing moved earlier.
 func (s *Schedule) correctNextFiring() bool {
 	if s.inputClock == 0 || s.Cron == "" {
 		return false
@@ -366,7 +366,7 @@ func findHourlyFiring(cron, zone string, from time.Time, forward bool) (time.Tim
 		}
 		at := minute.Add(next.Sub(wall))
 		start, end := from.In(loc).ZoneBounds()
-		if !end.IsZero() && !end.After(from) { // package time reports this on the last day of a leap year
+		if !end.IsZero() && !end.After(from) { // ZoneBounds can return an end that is not in the future on the last day of a leap year
 			end = from.Add(24 * time.Hour)
 		}
 		switch {

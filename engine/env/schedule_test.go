@@ -267,8 +267,8 @@ func TestScheduleIDs(t *testing.T) {
 	}
 }
 
-// A clock that was ahead postponed the next firing. It is corrected when the
-// definitions are next applied.
+// If the next firing time was computed while the clock was ahead, it is corrected
+// the next time that definitions are applied.
 func TestSchedule_UsesWallClock(t *testing.T) {
 	c := newScheduleFixture(t, "2027-03-25T12:00:00Z")
 	c.applyInput(record.Input{Kind: record.InScheduleSet})

@@ -10,13 +10,13 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Looker is a run that is subscribed to whether the environment is open.
+// Looker is a run that is notified whenever the environment opens or closes.
 type Looker struct {
 	Run   string `json:"run"`
 	State string `json:"state,omitempty"`
-	Told  string `json:"told,omitempty"`  // the status last sent to it
+	Told  string `json:"told,omitempty"`  // the status that was last sent to the run
 	Rules bool   `json:"rules,omitempty"` // rules block the run, so it is notified only of definition changes
-	Defs  string `json:"defs,omitempty"`  // digest of the active definitions when it was last updated
+	Defs  string `json:"defs,omitempty"`  // digest of the active definitions when the run was last notified
 }
 
 // subscribe adds a status subscriber. It returns false for a duplicate request.
@@ -44,8 +44,8 @@ func (e *Environment) unsubscribe(run string) (lastStatus string) {
 	return lastStatus
 }
 
-// unsubscribeIfDeclined removes a subscriber or watcher that declined a message,
-// because it no longer wants to enter.
+// unsubscribeIfDeclined stops notifying a run that declined a notification, because
+// that run is no longer waiting to enter the environment.
 func (e *Environment) unsubscribeIfDeclined(sent *record.Sent) {
 	i := slices.IndexFunc(e.Outbox, func(m record.Send) bool { return m.Input.ID == sent.ID })
 	taken := sent.Status == events.StatusApplied || sent.Status == events.StatusAlready

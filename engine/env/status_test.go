@@ -157,7 +157,7 @@ func TestEnvironment_RuleBlockedSubscriberGetsOnlyDefinitionChanges(t *testing.T
 	l.cat = &cat
 	expectStatus(t, l.fireTimer(), events.StatusApplied, true)
 	l.expectMessages("a closed: held by jonas: x")
-	l.subscribe("a") // its rules pass now
+	l.subscribe("a") // subscribe again, as a run does once it passes the environment's rules
 	l.expectMessages("a closed: held by jonas: x")
 }
 
@@ -296,7 +296,7 @@ func TestEnvironment_LockMatchesFIFOModel(t *testing.T) {
 				g := rapid.IntRange(0, 5).Draw(r, "glass") == 0
 				in.Kind, in.Request = record.InEnvRequest, &record.EnvRequest{Run: run, Glass: g}
 				if run == holder {
-					continue // it already holds the lock
+					continue // the holder does not request the lock again
 				}
 				if !slices.Contains(waiting, run) {
 					waiting, glass[run] = append(waiting, run), false
@@ -331,7 +331,7 @@ func TestEnvironment_LockMatchesFIFOModel(t *testing.T) {
 					r.Fatal(err)
 				}
 				v++
-				for len(e.Outbox) > 0 { // every run accepts its messages
+				for len(e.Outbox) > 0 { // acknowledge every pending message on behalf of its run
 					sent := record.Input{Kind: record.InSendAnswer, Sent: &record.Sent{ID: e.Outbox[0].Input.ID, Status: events.StatusApplied}}
 					e = env.StepEnvironment(cat, "production", e, v+1, sent, now).State.(*env.Environment)
 					v++
@@ -445,7 +445,7 @@ func TestProof_SoakTimeRunsUntilArtifactIsReplaced(t *testing.T) {
 		l.applyInput(record.Input{ID: fmt.Sprint("back", r.Grant), Kind: record.InEnvRelease, Release: r})
 	}
 	ask("r", "a1")
-	l.expectMessages(`r proven false by ""`) // not deployed yet
+	l.expectMessages(`r proven false by ""`) // a1 has not been deployed yet
 	deploy("2026-01-05T10:00:00Z", "a1", "shop")
 	l.expectMessages(`r proven false by "" until 12:00`)
 	deploy("2026-01-05T10:30:00Z", "a1", "shop") // redeploying the same artifact does not restart the soak
@@ -457,7 +457,7 @@ func TestProof_SoakTimeRunsUntilArtifactIsReplaced(t *testing.T) {
 	l.expectMessages()
 	deploy("2026-01-05T13:00:00Z", "a1", "shop")
 	l.expectMessages(`r proven false by "" until 15:00`)
-	deploy("2026-01-05T13:30:00Z", "undone", "", "a3") // a3 replaced it temporarily
+	deploy("2026-01-05T13:30:00Z", "undone", "", "a3") // a3 briefly replaces a1, which restarts a1's soak time
 	l.expectMessages(`r proven false by "" until 15:30`)
 	if at := time.UnixMilli(l.state.NextDeadline()).UTC().Format("15:04"); at != "15:30" {
 		t.Errorf("it wants a timer at %s", at)
@@ -466,7 +466,7 @@ func TestProof_SoakTimeRunsUntilArtifactIsReplaced(t *testing.T) {
 	l.expectMessages(`r proven true by "d"`)
 	deploy("2026-01-05T15:40:00Z", "a4", "shop")
 	ask("s", "a1")
-	l.expectMessages(`s proven true by "d"`) // it had already soaked long enough
+	l.expectMessages(`s proven true by "d"`) // a1 soaked long enough before it was replaced
 	deploy("2026-01-05T15:50:00Z", "", "")   // stops the environment
 	ask("s", "b1")
 	l.expectMessages(`s proven true by "d"`)
@@ -474,5 +474,5 @@ func TestProof_SoakTimeRunsUntilArtifactIsReplaced(t *testing.T) {
 	l.expectMessages(`s proven false by ""`)
 	deploy("2026-01-05T15:55:00Z", "undone", "", "a1")
 	ask("t", "a1")
-	l.expectMessages(`t proven false by ""`) // it was rolled back
+	l.expectMessages(`t proven false by ""`) // a1 was rolled back, so it no longer counts as succeeded
 }

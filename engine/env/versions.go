@@ -20,16 +20,18 @@ const (
 	maxAncestors     = 2 * events.MaxAncestors // per live commit
 )
 
-// History is what an environment knows about its deployments.
+// History holds an environment's live artifacts, recent deployments and rolled-back
+// versions.
 type History struct {
 	Live   []record.LiveArtifact    `json:"live,omitempty"`   // oldest first
-	Recent []record.DeploymentEntry `json:"recent,omitempty"` // oldest first; older ones are in pages
+	Recent []record.DeploymentEntry `json:"recent,omitempty"` // oldest first; older deployments are archived in Page aggregates
 	Count  int64                    `json:"count,omitempty"`  // Seq of the newest deployment
-	Pages  int                      `json:"pages,omitempty"`  // see PageID
+	Pages  int                      `json:"pages,omitempty"`  // number of archived pages; see PageID
 
 	RolledBack []record.RolledBack `json:"rolledBack,omitempty"` // newest first
 	Tasks      []record.TaskEntry  `json:"tasks,omitempty"`      // oldest first
-	// TasksAfter is the grant number after which Tasks is complete.
+	// TasksAfter is a lock grant number. Tasks lists every task of later grants, but may
+	// lack those of earlier ones.
 	TasksAfter int64 `json:"tasksAfter,omitempty"`
 	// Imported is the last deployment that was stored in data format 1. Earlier ones are
 	// found through its run.
@@ -67,7 +69,7 @@ func (e *Environment) Versions(spec *workflows.Environment) *History {
 		return record.LiveArtifact{Artifact: record.Artifact{Ref: artifact, Source: source}, Deployment: ImportedID(run, artifact), Run: run, Since: since}
 	}
 	h.Live = append(h.Live, live(d.Run, d.Artifact, d.Source, d.At))
-	for i, s := range e.Succeeded { // other repositories run alongside it
+	for i, s := range e.Succeeded { // artifacts from other repositories may be live at the same time
 		other := live(s.Run, s.Artifact, s.Source, s.At)
 		taken := slices.ContainsFunc(h.Live, func(l record.LiveArtifact) bool { return sharesSlot(spec, l.Artifact, other.Artifact) })
 		if e.runningSince(i) > 0 && !taken {
@@ -110,7 +112,8 @@ func (h *History) isLive(artifact string) bool {
 	return slices.ContainsFunc(h.Live, func(l record.LiveArtifact) bool { return runs.SameArtifact(l.Ref, artifact) })
 }
 
-// versions returns what a run needs to order its deployments.
+// versions returns the live and rolled-back artifacts, which a run needs to
+// determine whether its own artifacts are outdated.
 func (h *History) versions() *record.Versions {
 	if h == nil {
 		return nil
@@ -118,7 +121,8 @@ func (h *History) versions() *record.Versions {
 	return &record.Versions{Live: slices.Clone(h.Live), RolledBack: slices.Clone(h.RolledBack)}
 }
 
-// applyReport records work of the run that holds the lock. It returns false for any other run.
+// applyReport records a deployment or task that the lock holder reports. It returns
+// false if the report is from any other run.
 func (e *Environment) applyReport(r *record.Report) bool {
 	if h := e.Holder; e.History == nil || h == nil || h.Run != r.Run || h.Grant != r.Grant {
 		return false
@@ -172,7 +176,8 @@ func (e *Environment) recordDeployment(report record.DeploymentEntry, ancestry m
 	}
 }
 
-// firstDeployment returns the origin of a version that a retry of its run restores.
+// firstDeployment returns the deployment in which d's run first made its version
+// live. It is used when a retry of the run deploys that version again.
 func (h *History) firstDeployment(d *record.DeploymentEntry) record.Origin {
 	for _, first := range h.Recent {
 		if first.Run == d.Run && first.LiveAt > 0 && first.ID != d.ID {
@@ -186,12 +191,12 @@ func (h *History) firstDeployment(d *record.DeploymentEntry) record.Origin {
 // they replace.
 func (e *Environment) makeLive(d *record.DeploymentEntry, ancestry map[string]events.CommitAncestry) {
 	h := e.History
-	requested := d.Replaces // a rollback names the deployment that it was requested for
+	requested := d.Replaces // for a rollback, the deployment that the user asked to revert
 	d.Replaces, d.Artifacts = nil, slices.Clone(d.Artifacts)
 	changesAny := false
 	for i := range d.Artifacts {
 		a := &d.Artifacts[i]
-		if known := e.SourceOf(a.Ref); a.Source.Commit == "" || known.Located && !a.Source.Located { // the run did not build it
+		if known := e.SourceOf(a.Ref); a.Source.Commit == "" || known.Located && !a.Source.Located { // the run did not build the artifact, so use the source that is already known
 			a.Source = known
 		}
 		a.Unchanged = slices.ContainsFunc(h.Live, func(l record.LiveArtifact) bool { return l.Name == a.Name && runs.SameArtifact(l.Ref, a.Ref) })
@@ -200,7 +205,7 @@ func (e *Environment) makeLive(d *record.DeploymentEntry, ancestry map[string]ev
 	var added, removed []record.LiveArtifact
 	for i := range d.Artifacts {
 		a := &d.Artifacts[i]
-		if a.Unchanged && changesAny { // it stays with the deployment that changed it last
+		if a.Unchanged && changesAny { // an unchanged artifact stays attributed to the deployment that last changed it
 			continue
 		}
 		replaced := h.removeLive(func(l record.LiveArtifact) bool { return sharesSlot(e.spec, l.Artifact, *a) })
@@ -241,8 +246,9 @@ func (h *History) removeLive(match func(record.LiveArtifact) bool) (removed []re
 	return removed
 }
 
-// newLiveArtifact orders an artifact of d against the ones that it replaces, and
-// returns it with all of its known ancestors.
+// newLiveArtifact returns the live entry for an artifact of d. It compares the
+// artifact's commit with those of the replaced artifacts, and inherits their known
+// ancestors if it descends from them.
 func (e *Environment) newLiveArtifact(d *record.DeploymentEntry, a *record.Artifact, replaced []record.LiveArtifact, ancestry events.CommitAncestry) record.LiveArtifact {
 	ancestors, since := ancestry.Ancestors, d.LiveAt
 	a.Depth, a.Descends = cmp.Or(ancestry.Depth, a.Depth), false
@@ -285,7 +291,7 @@ func (e *Environment) retireArtifact(l record.LiveArtifact, d *record.Deployment
 		d.Replaces = append(d.Replaces, l.Deployment)
 	}
 	old := h.findRecent(l.Deployment)
-	if old == nil { // imported
+	if old == nil { // the deployment was imported from data format 1
 		old = &record.DeploymentEntry{ID: l.Deployment, Artifacts: []record.Artifact{l.Artifact}}
 	}
 	switch {
@@ -303,7 +309,7 @@ func (e *Environment) rollBackEntry(old, d *record.DeploymentEntry) {
 		if entry.Status != events.DeploymentRolledBack {
 			entry.Status, entry.EndedAt, entry.EndedBy = events.DeploymentRolledBack, d.LiveAt, d.Run
 		}
-		if entry.Kind != events.KindRestart || len(entry.Replaces) == 0 { // a restart represents the deployment before it
+		if entry.Kind != events.KindRestart || len(entry.Replaces) == 0 { // rolling back a restart also rolls back the deployment that was restarted
 			break
 		}
 	}
@@ -419,9 +425,10 @@ func (e *Environment) recordUnreportedDeployment(d *record.Deployment) {
 	e.recordDeployment(entry, nil)
 }
 
-// closeDeployments ends the deployments that are in progress when a grant ends. If a
-// user unlocked the environment, their result is unknown, and no release will name
-// the ones that completed.
+// closeDeployments marks the deployments that are still in progress as failed when
+// the lock is released. If a user unlocked the environment (freed), their result is
+// marked as unknown. The run then never reports its completed deployment either, so
+// that deployment is recorded here.
 func (e *Environment) closeDeployments(grant int64, freed bool) {
 	if e.History == nil {
 		return
@@ -450,7 +457,7 @@ func (e *Environment) Scope() record.Values {
 	}
 	l := live[len(live)-1]
 	scope["artifact"], scope["artifacts"], scope["run"], scope["at"] = l.Ref, named, l.Run, time.UnixMilli(l.Since).UTC()
-	if len(named) > 1 { // no single artifact represents the others
+	if len(named) > 1 { // "artifact" would be ambiguous with several named artifacts
 		delete(scope, "artifact")
 	}
 	mixed := len(named) > 1 && slices.ContainsFunc(live, func(o record.LiveArtifact) bool { return o.Source != l.Source })

@@ -7,22 +7,25 @@ import (
 	runs "github.com/penstock-cd/penstock/engine/run"
 )
 
-// maxWatchers is how many waiting runs an environment notifies. A run that is
-// dropped keeps waiting, and its order is checked when it gets the lock.
+// maxWatchers is the maximum number of waiting runs that an environment notifies
+// about newer versions. A run that is dropped from the list keeps waiting, and
+// learns whether its version is outdated when it gets the lock.
 const maxWatchers = 100
 
-// Watcher is a waiting run that is notified when its candidates become older than
-// the live version.
+// Watcher is a waiting run that is notified when the artifacts that it intends to
+// deploy become older than the live version.
 type Watcher struct {
 	Run        string             `json:"run"`
 	Candidates []record.Candidate `json:"candidates"`
-	Verdicts   []record.Verdict   `json:"verdicts,omitempty"` // the last ones that it was sent
-	// Known is true if Verdicts matches what the run has. After a new request, it is
-	// false if the run has assumed a downgrade based on its build.
+	Verdicts   []record.Verdict   `json:"verdicts,omitempty"` // the version comparisons that were last sent to the run
+	// Known is true if the run's copy of the verdicts matches Verdicts. It starts as
+	// false if the run has already concluded, from the commit ancestry of its build,
+	// that it would deploy a downgrade.
 	Known bool `json:"known,omitempty"`
 }
 
-// addWatcher registers a run, or replaces its candidates.
+// addWatcher subscribes a run to version changes, replacing any earlier subscription
+// of that run.
 func (e *Environment) addWatcher(w *record.Watch) {
 	e.removeWatcher(w.Run)
 	e.Watchers = append(e.Watchers[max(0, len(e.Watchers)-maxWatchers+1):], Watcher{Run: w.Run, Candidates: w.Candidates,
@@ -33,8 +36,9 @@ func (e *Environment) removeWatcher(run string) {
 	e.Watchers = slices.DeleteFunc(e.Watchers, func(w Watcher) bool { return w.Run == run })
 }
 
-// notifyWatchers sends each waiting run its verdicts if they have changed. It waits
-// until the lock is released, because the holder may still undo its deployment.
+// notifyWatchers tells each waiting run how its artifacts compare with the live
+// version, if that has changed. It sends nothing while the lock holder could still
+// undo its deployment.
 func (e *Environment) notifyWatchers() {
 	if len(e.Watchers) == 0 || e.History == nil || e.holderDeployed() {
 		return
@@ -56,7 +60,8 @@ func (e *Environment) notifyWatchers() {
 	}
 }
 
-// holderDeployed reports whether the run that holds the lock has completed a deployment under it.
+// holderDeployed reports whether the lock holder has completed a deployment since it
+// acquired the lock.
 func (e *Environment) holderDeployed() bool {
 	return e.Holder != nil && slices.ContainsFunc(e.History.Recent, func(d record.DeploymentEntry) bool { return d.Grant == e.Holder.Grant && d.LiveAt > 0 })
 }

@@ -259,7 +259,7 @@ func (c *calendar) recurrenceDays(rule, begins string, first, last time.Time) ([
 			return nil, err
 		}
 	}
-	o.Dtstart = recurrencePeriodStart(o.Freq, max(o.Interval, 1), from, first.AddDate(0, 0, -7)) // the week may have started before first
+	o.Dtstart = recurrencePeriodStart(o.Freq, max(o.Interval, 1), from, first.AddDate(0, 0, -7)) // start a week early, to include the week that contains the first day
 	if o.Dtstart.Before(from) {
 		o.Dtstart = from
 	}
@@ -381,7 +381,7 @@ func (c *calendar) nextBoundary(at time.Time) time.Time {
 	}
 	for _, f := range c.freezes {
 		if !at.Before(f.from) && at.Before(f.to) {
-			return f.to // closed until then, regardless of other changes
+			return f.to // the environment stays closed until the freeze ends
 		}
 		consider(f.from)
 		consider(f.to)

@@ -28,8 +28,9 @@ import (
 )
 
 // archiveFormat is the archive format that this version writes, and the newest that
-// it reads. An archive contains stored records, so it has their format: an older
-// verifier then asks for a newer version instead of reporting bad records.
+// it reads. It equals the record format because an archive contains stored records.
+// An older verifier therefore asks for an upgrade instead of reporting invalid
+// records.
 const archiveFormat = record.FormatVersion
 
 // Evidence is the content of an archive.

@@ -57,7 +57,7 @@ func (c *catalogCompiler) compile(digest string) (*workflows.Catalog, *parse.Set
 	if got := parse.Digest(all); got != digest {
 		return nil, nil, fmt.Errorf("the list of definitions %s was modified: its digest is %s", digest, got)
 	}
-	set, _ := c.cache.Load(docs, docs) // the documents were active, so ignore any problems that this version finds
+	set, _ := c.cache.Load(docs, docs) // ignore validation problems, because the engine accepted these documents at the time
 	for _, d := range set.Documents {
 		if !slices.ContainsFunc(docs, func(o parse.Document) bool { return o.Kind == d.Kind && o.Name == d.Name && o.Digest == d.Digest }) {
 			return nil, nil, fmt.Errorf("definition %s/%s was modified: its digest is %s", d.Kind, d.Name, d.Digest)

@@ -173,7 +173,7 @@ func (r *Report) checkChildrenAndEnd(records [][]byte, started map[string]bool) 
 	for _, p := range records {
 		rec, err := record.Decode(p)
 		if err != nil {
-			return // already reported
+			return // replaying the run has already reported this error
 		}
 		for _, e := range rec.Events {
 			if e.Type == events.ChildStarted {

@@ -20,9 +20,10 @@ const (
 	noReason       = "no reason is given"
 )
 
-// EncodeClosure returns the sentence that is stored for a closure. Environments
-// compare it with the one they last sent to a run, so it is part of the data format
-// and must not be reworded. Package render has the text for display.
+// EncodeClosure returns the stored sentence that explains why an environment is
+// closed. Environments compare it with the sentence that they last sent to a run, so
+// it is part of the data format and must not be reworded. Package render has the
+// text for display.
 func EncodeClosure(c events.Closure) string {
 	switch c.Kind {
 	case events.ClosedByFreeze:
@@ -37,8 +38,9 @@ func EncodeClosure(c events.Closure) string {
 	return c.Reason
 }
 
-// DecodeClosure recovers the closure from a record that has only the sentence. A
-// sentence that it does not recognize becomes the reason of a closure without a kind.
+// DecodeClosure parses the stored sentence that explains why an environment is
+// closed, for records that have no structured form. An unrecognized sentence becomes
+// the reason of a Closure without a kind.
 func DecodeClosure(sentence string) events.Closure {
 	c := events.Closure{Reason: sentence}
 	if rest, ok := strings.CutPrefix(sentence, Frozen); ok {

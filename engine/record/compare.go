@@ -30,9 +30,9 @@ func Differences(stored []byte, v int64, replayed Outcome) (problems []string) {
 	return problems
 }
 
-// Compare is like Differences, but also reports whether the only differences are in
-// the wording of sentences that Penstock composes. Another release may word them
-// differently without a new core version.
+// Compare is like Differences, but also reports whether the records differ only in
+// the wording of messages that Penstock generates. Another release may reword those
+// messages without changing the core version.
 func Compare(stored []byte, v int64, again Outcome) (problems []string, onlyWording bool) {
 	var parts map[string]json.RawMessage
 	if err := json.Unmarshal(stored, &parts); err != nil {
@@ -79,7 +79,7 @@ func decodeParts(parts map[string]json.RawMessage) map[string]any {
 		d := json.NewDecoder(bytes.NewReader(parts[part.key]))
 		d.UseNumber()
 		var value any
-		if d.Decode(&value) == nil { // it fails only for a missing part
+		if d.Decode(&value) == nil { // decoding fails only if the part is missing
 			values[part.key] = value
 		}
 	}

@@ -110,12 +110,12 @@ func (s *headScanner) readHead(h *Head) int64 {
 	}
 	s.expect(`,"t":`)
 	h.T = s.readInt()
-	s.expect(`,"h":{`) // a record without a summary takes the slow path
+	s.expect(`,"h":{`) // a record without a summary fails here and is decoded by decodeHeadSlow
 	s.readSummary(&h.Summary)
 	if s.accept(`,"cat":`) {
 		h.Catalog = string(s.readString())
 	}
-	s.expect(`,"`) // more fields always follow
+	s.expect(`,"`) // a complete record always has more fields after the header
 	return format
 }
 

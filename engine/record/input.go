@@ -8,7 +8,7 @@ import (
 
 // Input kinds. Everything that can happen to an aggregate is one of these.
 const (
-	// Inputs of a run.
+	// Inputs that a run accepts.
 	InStart         = "run.start"
 	InAttemptStart  = "attempt.start"
 	InAttemptFinish = "attempt.finish"
@@ -27,38 +27,38 @@ const (
 	InTell          = "run.tell"     // notifies a channel about the run; only the engine sends it
 	InSignal        = "run.signal"   // an event that the run listens for
 	InChildEnded    = "child.ended"  // a child run has ended
-	InEnvState      = "env.state"    // whether an environment is open
-	InProven        = "env.proven"   // whether an artifact succeeded in an environment
-	InKeyGranted    = "key.granted"  // the run may continue
+	InEnvState      = "env.state"    // reports whether an environment is open
+	InProven        = "env.proven"   // reports whether an artifact succeeded in an environment
+	InKeyGranted    = "key.granted"  // the run has acquired its concurrency key
 	InKeyDenied     = "key.denied"   // another run holds the key or has superseded this one
-	InVerdicts      = "env.verdicts" // how the run's candidates relate to the live version
+	InVerdicts      = "env.verdicts" // reports how the artifacts to deploy compare with the live version
 	InPreempt       = "env.preempt"  // a rollback needs the lock that the run's canary holds
-	// Inputs of an environment, which also accepts timers.
-	InEnvReport  = "env.report"  // the holder reports a deployment or a task
-	InEnvWatch   = "env.watch"   // a waiting run asks for verdicts
-	InEnvResumed = "env.resumed" // its partition was resumed after records were lost
+	// Inputs that an environment accepts, in addition to timers.
+	InEnvReport  = "env.report"  // the lock holder reports a deployment or a task
+	InEnvWatch   = "env.watch"   // a waiting run asks to be notified if its artifacts become outdated
+	InEnvResumed = "env.resumed" // the environment's partition was resumed after records were lost
 	InEnvRequest = "env.request"
 	InEnvRelease = "env.release"
 	InEnvFree    = "env.free"
 	InEnvHold    = "env.hold"
 	InEnvUnhold  = "env.unhold"
 	InEnvLook    = "env.look"  // a run subscribes to whether the environment is open
-	InEnvProve   = "env.prove" // a run asks whether an artifact succeeded there
-	// Inputs of a flag placement (see workflows.FlagPlace).
+	InEnvProve   = "env.prove" // a run asks whether an artifact succeeded in the environment
+	// Inputs that a flag accepts in one environment (see workflows.FlagPlace).
 	InFlagShare = "flag.share" // the lock holder sets the percentage of users who get the flag
 	InFlagOff   = "flag.off"   // a user turns the flag off
 	InFlagOn    = "flag.on"    // a user turns the flag on again
-	// Inputs of a concurrency key.
+	// Inputs that a concurrency key accepts.
 	InKeyRequest = "key.request"
 	InKeyRelease = "key.release"
-	// Inputs of a schedule, which also accepts timers.
+	// Inputs that a schedule accepts, in addition to timers.
 	InScheduleSet = "schedule.set" // the definitions have changed, which may change the next firing time
-	// Inputs of a history page.
+	// Inputs that a page of deployment history accepts.
 	InPageStore = "page.store"
-	// Inputs of the marks on a digest.
+	// Inputs that mark an artifact digest as bad or clear the mark.
 	InMark   = "artifact.mark"
 	InUnmark = "artifact.unmark"
-	// Inputs of an event.
+	// Inputs that an incoming event accepts.
 	InEvent = "event.received"
 )
 
@@ -70,7 +70,7 @@ type Input struct {
 	By     string   `json:"by,omitempty"`     // a user, "event:<publisher>", "worker:<id>" or "engine"
 	Groups []string `json:"groups,omitempty"` // the groups of By, as verified at sign-in
 	Admin  bool     `json:"admin,omitempty"`  // the credential is an administrator's
-	Named  bool     `json:"named,omitempty"`  // if any roles are defined, that administrator decides and reviews only with the roles of a named user
+	Named  bool     `json:"named,omitempty"`  // if any roles are defined, the administrator may approve and review only with the roles of a named user
 	Via    string   `json:"via,omitempty"`    // "bus", "http", …
 
 	Start     *Start                  `json:"start,omitempty"`
@@ -78,7 +78,7 @@ type Input struct {
 	Decide    *events.Decide          `json:"decide,omitempty"`
 	Cancel    *events.CancelRun       `json:"cancel,omitempty"`
 	Granted   *Granted                `json:"granted,omitempty"`
-	Freed     *Granted                `json:"freed,omitempty"` // a grant that a user revoked
+	Freed     *Granted                `json:"freed,omitempty"` // the lock grant that a user revoked
 	Sent      *Sent                   `json:"sent,omitempty"`
 	Request   *EnvRequest             `json:"request,omitempty"`
 	Release   *EnvRelease             `json:"release,omitempty"`
@@ -101,15 +101,16 @@ type Input struct {
 	Commit    *string                 `json:"commit,omitempty"`    // for a schedule's timer: the workflow's commit; if nil, it is taken from the definitions
 	Live      map[string]*Deployment  `json:"live,omitempty"`      // for a retry: what is live in the environments that the run deploys to
 	Workers   map[string]int          `json:"workers,omitempty"`   // for a timer: live workers by "pool/kind" for tasks that were not taken in time, if known
-	Large     int                     `json:"large,omitempty"`     // for a run: how many times the record was too large to store, which makes the step record less
+	Large     int                     `json:"large,omitempty"`     // for a run: how many times the record was too large to store; higher values make the step omit more
 
 	Report     *Report      `json:"report,omitempty"`
 	Watch      *Watch       `json:"watch,omitempty"` // for env.watch and env.verdicts
 	Preemption *Preemption  `json:"preemption,omitempty"`
 	Page       *HistoryPage `json:"page,omitempty"`
 	Mark       *Mark        `json:"mark,omitempty"` // for artifact.mark and artifact.unmark
-	// The partition owner adds Marks and Deployed to the input of a run: the marks on
-	// what the run would deploy, and the live versions that deployed() may read.
+	// Marks holds the bad-artifact marks on what a run would deploy, and Deployed holds
+	// the live versions that deployed() may read. The partition owner adds both to a
+	// run's input.
 	Marks    []Mark            `json:"marks,omitempty"`
 	Deployed map[string]Values `json:"deployed,omitempty"`
 
@@ -189,10 +190,12 @@ type Start struct {
 	Cause    *events.Cause `json:"cause,omitempty"`
 	Parent   *Parent       `json:"parent,omitempty"`  // set for a child run
 	Catalog  string        `json:"catalog,omitempty"` // digest of the definitions to start with; defaults to the active ones
-	// Running is the live source in each environment at the start. The authors of a
-	// change are those of the commits that are new to any of them.
+	// Running maps each environment to the source that is live there when the run
+	// starts. The authors of a change are the authors of the commits that any of those
+	// environments lacks.
 	Running map[string]Source `json:"running,omitempty"`
-	// Beside is, by environment, the newest deployed commit of each other repository.
+	// Beside maps each environment to the newest deployed commit of every repository
+	// other than the one in Running.
 	Beside map[string][]Source `json:"beside,omitempty"`
 	// Beat is the heartbeat interval and BeatLimit the heartbeat timeout, in
 	// milliseconds. 0 selects the default.
@@ -210,7 +213,8 @@ type Start struct {
 	// Quotes makes the title a single line, and makes notifications quote the lines that
 	// come from inputs.
 	Quotes bool `json:"quotes,omitempty"`
-	// EventAt is the sender's time of the event in Cause, in milliseconds.
+	// EventAt is the timestamp that the sender gave the event in Cause, in Unix
+	// milliseconds.
 	EventAt int64 `json:"eventAt,omitempty"`
 	// Redeploy makes the run a rollback or restart. Inherited is then the part of the
 	// original run's state that it inherits.
@@ -256,12 +260,12 @@ type Parent struct {
 	Keys        []string `json:"keys,omitempty"`   // concurrency keys that the parent and its ancestors hold, which the child need not acquire
 
 	Source  Source            `json:"source,omitzero"`   // the source that the parent built
-	Built   map[string]Source `json:"built,omitempty"`   // its sources by artifact digest
-	Deploys [][]string        `json:"deploys,omitempty"` // the environments that each of its states deploys to, where the child's builds may be deployed
+	Built   map[string]Source `json:"built,omitempty"`   // the source of each artifact that the parent built, by digest
+	Deploys [][]string        `json:"deploys,omitempty"` // for each state of the parent, the environments that it deploys to, which may receive the child's builds
 
-	Ancestry  map[string]events.CommitAncestry `json:"ancestry,omitempty"` // ancestry of the commits that it has built
+	Ancestry  map[string]events.CommitAncestry `json:"ancestry,omitempty"` // ancestry of the commits that the parent has built
 	StartedAt int64                            `json:"t0,omitempty"`       // when the topmost parent started
-	Retried   bool                             `json:"retried,omitempty"`  // a user retried it or one of its ancestors
+	Retried   bool                             `json:"retried,omitempty"`  // a user retried the parent or one of its ancestors
 }
 
 // Tell makes a run send a notification that no workflow rule triggers. It reports
@@ -290,11 +294,11 @@ type ChildEnded struct {
 	Error   *events.TaskError `json:"error,omitempty"`
 
 	Source     Source                           `json:"source,omitzero"` // the source that the child built
-	Built      map[string]Source                `json:"built,omitempty"` // its sources by artifact digest
+	Built      map[string]Source                `json:"built,omitempty"` // the source of each artifact that the child built, by digest
 	Authors    []string                         `json:"authors,omitempty"`
 	AuthorsSet bool                             `json:"authorsSet,omitempty"`
 	Unsaid     map[string]string                `json:"unsaid,omitempty"`   // by task path: why a build could not determine its authors
-	Ancestry   map[string]events.CommitAncestry `json:"ancestry,omitempty"` // ancestry of the commits that it has built
+	Ancestry   map[string]events.CommitAncestry `json:"ancestry,omitempty"` // ancestry of the commits that the child has built
 }
 
 // EnvState tells a run whether an environment is open.
@@ -302,11 +306,11 @@ type EnvState struct {
 	Environment string         `json:"env"`
 	N           int64          `json:"n"` // sequence number, which increases with each message
 	Open        bool           `json:"open"`
-	Reason      string         `json:"reason,omitempty"` // why it is closed
-	Closure     events.Closure `json:"closure,omitzero"` // why it is closed; older records have only Reason
-	Until       int64          `json:"until,omitempty"`  // when it opens, in Unix milliseconds, if known
-	AtEnd       string         `json:"atEnd,omitempty"`  // for the lock holder whose window has closed: hold or undo
-	Off         string         `json:"off,omitempty"`    // for a run that releases a flag: who turned it off, and why
+	Reason      string         `json:"reason,omitempty"` // why the environment is closed, as a sentence
+	Closure     events.Closure `json:"closure,omitzero"` // why the environment is closed; older records have only Reason
+	Until       int64          `json:"until,omitempty"`  // when the environment opens, in Unix milliseconds, if known
+	AtEnd       string         `json:"atEnd,omitempty"`  // what the lock holder must do now that its window has closed: hold or undo
+	Off         string         `json:"off,omitempty"`    // for a run that releases a flag: who turned the flag off, and why
 }
 
 // Proof is a query, and its response, about whether an artifact has succeeded in an
@@ -316,13 +320,14 @@ type Proof struct {
 	Environment string `json:"env"`
 	Artifact    string `json:"artifact"`
 	Proven      bool   `json:"proven,omitempty"`
-	By          string `json:"by,omitempty"`    // the run that deployed it
-	Source      Source `json:"source,omitzero"` // its source, if known
-	Soak        int64  `json:"soak,omitempty"`  // how long it must have run there continuously, in milliseconds
+	By          string `json:"by,omitempty"`    // the run that deployed the artifact
+	Source      Source `json:"source,omitzero"` // the artifact's source, if known
+	Soak        int64  `json:"soak,omitempty"`  // how long the artifact must have run in the environment continuously, in milliseconds
 	Until       int64  `json:"until,omitempty"` // in a response: when the soak time will be complete, in Unix milliseconds
 	// Revoked is RevokedRolledBack or RevokedFailed if the artifact no longer counts as succeeded.
 	Revoked string `json:"revoked,omitempty"`
-	// Ancestors and Depth are what the environment knows about its commit; see events.CommitAncestry.
+	// Ancestors and Depth describe the ancestry of the artifact's commit, as far as the
+	// environment knows it; see events.CommitAncestry.
 	Ancestors string `json:"ancestors,omitempty"`
 	Depth     int    `json:"depth,omitempty"`
 }
@@ -330,12 +335,12 @@ type Proof struct {
 // Reasons why an artifact no longer counts as succeeded in an environment.
 const (
 	RevokedRolledBack = "rolledBack"
-	RevokedFailed     = "failed" // a later state of its run did not succeed there
+	RevokedFailed     = "failed" // a later state of the deploying run failed in that environment
 )
 
 // Reasons why a run is denied its concurrency key.
 const (
-	Superseded = "superseded" // a later run has replaced it
+	Superseded = "superseded" // a later run has replaced this run
 	Taken      = "taken"      // another run holds the key, and this one does not wait
 )
 
@@ -350,7 +355,7 @@ type Claim struct {
 	Holder string `json:"holder,omitempty"` // in a denial: the run that holds the key or has superseded this one
 }
 
-// Sent is the response to a Send.
+// Sent is another aggregate's response to an outbox message (see Send).
 type Sent struct {
 	ID     string `json:"id"` // ID of the Send's input
 	Status string `json:"status"`
@@ -380,8 +385,8 @@ type FlagShare struct {
 	Run   string `json:"run"`
 	Grant int64  `json:"grant"`
 	Share int    `json:"share"`
-	// Undo reverts the run's release to that of the run Before or, if Before is empty,
-	// to the percentage in the flag's definition.
+	// Undo reverts the run's flag release. It restores the release made by the run named
+	// in Before or, if Before is empty, the percentage in the flag's definition.
 	Undo   bool   `json:"undo,omitempty"`
 	Before string `json:"before,omitempty"`
 }
@@ -390,8 +395,8 @@ type FlagShare struct {
 type Source struct {
 	Repository string `json:"repository"`
 	Commit     string `json:"commit"`
-	// Branch and Tag are the refs that had the commit when it was built, if any. Located
-	// is true if the build checked them.
+	// Branch and Tag are the refs that pointed to the commit when it was built, if any.
+	// Located is true if the build checked them.
 	Branch  string `json:"branch,omitempty"`
 	Tag     string `json:"tag,omitempty"`
 	Located bool   `json:"located,omitempty"`
@@ -404,6 +409,6 @@ type Deployment struct {
 	URL      string `json:"url,omitempty"`
 	Grant    int64  `json:"grant"`
 	At       int64  `json:"at"`              // Unix milliseconds
-	Source   Source `json:"source,omitzero"` // its source, if known
-	Share    int    `json:"share,omitempty"` // for a flag: percentage of users who get it
+	Source   Source `json:"source,omitzero"` // the artifact's source, if known
+	Share    int    `json:"share,omitempty"` // for a flag: percentage of users for whom the flag is on
 }

@@ -29,8 +29,8 @@ import (
 )
 
 // FormatVersion is the data format that this code writes, and the newest that it
-// reads. The store, backups and evidence archives carry the same number. In format 2,
-// environments own their deployments.
+// reads. The store, backups and evidence archives carry the same number. Since
+// format 2, each environment stores its own deployment history.
 const FormatVersion = 2
 
 // Aggregate types.
@@ -41,7 +41,7 @@ const (
 	Key         = "key"
 	Schedule    = "schedule"
 	Page        = "page"  // older deployments of an environment
-	Marks       = "marks" // the marks on one digest
+	Marks       = "marks" // the bad-artifact marks on one digest
 )
 
 // Record is the stored form of one transition.
@@ -54,8 +54,8 @@ type Record struct {
 	T         int64           `json:"t"`              // logical time in Unix milliseconds
 	Summary   *Summary        `json:"h,omitempty"`    // summary of State; the header ends here
 	Catalog   string          `json:"cat,omitempty"`  // digest of the definitions that were active for this transition
-	Engine    string          `json:"eng,omitempty"`  // instance that wrote it
-	Core      int             `json:"core,omitempty"` // version of the core that produced it (run.CoreVersion)
+	Engine    string          `json:"eng,omitempty"`  // the engine instance that wrote the record
+	Core      int             `json:"core,omitempty"` // version of the core that produced the record (run.CoreVersion)
 	In        Input           `json:"in"`
 	Answer    Answer          `json:"ans"`
 	Decisions []Decision      `json:"dec,omitempty"`

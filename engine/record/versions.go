@@ -8,7 +8,7 @@ import (
 
 // Artifact is one artifact of a version.
 type Artifact struct {
-	Name   string `json:"name,omitempty"` // its key under artifacts; empty for a deployment with artifact
+	Name   string `json:"name,omitempty"` // the key under artifacts in the workflow; empty if the deployment uses the single artifact key
 	Ref    string `json:"ref"`            // a digest, or an image with its digest
 	Source Source `json:"source,omitzero"`
 	Depth  int    `json:"depth,omitempty"` // see events.CommitAncestry.Depth
@@ -17,7 +17,8 @@ type Artifact struct {
 	LabelCommit string `json:"labelCommit,omitempty"`
 	// Unchanged means that the digest was already live when it was deployed.
 	Unchanged bool `json:"unchanged,omitempty"`
-	// Descends means that its commit is known to contain the commit that it replaced.
+	// Descends means that the artifact's commit is known to be a descendant of the
+	// commit that it replaced.
 	Descends bool `json:"descends,omitempty"`
 }
 
@@ -28,8 +29,8 @@ type DeploymentEntry struct {
 	// Seq numbers the deployments of an environment from 1. Those imported from
 	// data format 1 count down from 0.
 	Seq       int64      `json:"seq,omitempty"`
-	Kind      string     `json:"kind"`   // events.KindDeploy and others
-	Status    string     `json:"status"` // events.DeploymentLive and others
+	Kind      string     `json:"kind"`   // one of the deployment kinds, such as events.KindDeploy
+	Status    string     `json:"status"` // one of the deployment statuses, such as events.DeploymentLive
 	Run       string     `json:"run"`
 	Workflow  string     `json:"wf,omitempty"`
 	Path      string     `json:"path,omitempty"` // path of the deploy task
@@ -38,24 +39,25 @@ type DeploymentEntry struct {
 	Settings  string     `json:"settings,omitempty"`  // fingerprint of the deploy settings
 	Target    string     `json:"target,omitempty"`    // fingerprint of the environment's target, config and secret references
 	URL       string     `json:"url,omitempty"`
-	EventAt   int64      `json:"eventAt,omitempty"` // the sender's time of the event that started the run
+	EventAt   int64      `json:"eventAt,omitempty"` // the timestamp that the sender gave the event that started the run
 	Canary    bool       `json:"canary,omitempty"`
 
 	StartedAt int64 `json:"t0,omitempty"`
-	ServedAt  int64 `json:"served,omitempty"` // when it first served or interrupted traffic
-	LiveAt    int64 `json:"live,omitempty"`   // when it completed
-	EndedAt   int64 `json:"t1,omitempty"`     // when it failed, or was replaced or rolled back
+	ServedAt  int64 `json:"served,omitempty"` // when the deployment first served or interrupted traffic
+	LiveAt    int64 `json:"live,omitempty"`   // when the deployment completed
+	EndedAt   int64 `json:"t1,omitempty"`     // when the deployment failed, or was replaced or rolled back
 
-	Unknown bool   `json:"unknown,omitempty"` // it failed, and what it left is unknown
-	Undone  bool   `json:"undone,omitempty"`  // its own run rolled it back
-	EndedBy string `json:"endedBy,omitempty"` // the run that replaced it or rolled it back
-	// Order is how it relates to the version that it replaced: OrderOlder and others.
-	// It is empty if there was nothing to compare.
+	Unknown bool   `json:"unknown,omitempty"` // the deployment failed and left the environment in an unknown state
+	Undone  bool   `json:"undone,omitempty"`  // the run that made the deployment also rolled it back
+	EndedBy string `json:"endedBy,omitempty"` // the run that replaced or rolled back the deployment
+	// Order is how the deployed version compares with the one that it replaced, such as
+	// OrderOlder. It is empty if there was nothing to compare.
 	Order    string   `json:"order,omitempty"`
-	Replaces []string `json:"replaces,omitempty"` // IDs of the deployments that were live before it
+	Replaces []string `json:"replaces,omitempty"` // IDs of the deployments that were live before this one
 	Restores *Origin  `json:"restores,omitempty"` // set for a rollback or restart
 
-	// Change is nil if these facts must be read from the run, as for imported deployments.
+	// Change holds the run's details for the history. It is nil if they must be read
+	// from the run, as for imported deployments.
 	Change *DeployedChange `json:"change,omitempty"`
 }
 
@@ -115,10 +117,10 @@ type TaskEntry struct {
 // LiveArtifact is an artifact that is live in an environment.
 type LiveArtifact struct {
 	Artifact
-	Deployment string `json:"deployment"`          // ID of the deployment that put it there
+	Deployment string `json:"deployment"`          // ID of the deployment that made the artifact live
 	Run        string `json:"run"`                 // ID of that deployment's run
 	Workflow   string `json:"wf,omitempty"`        // name of that run's workflow
-	Since      int64  `json:"since"`               // when it went live
+	Since      int64  `json:"since"`               // when the artifact went live
 	EventAt    int64  `json:"eventAt,omitempty"`   // see DeploymentEntry.EventAt
 	Ancestors  string `json:"ancestors,omitempty"` // see events.CommitAncestry.Ancestors
 }
@@ -126,7 +128,7 @@ type LiveArtifact struct {
 // RolledBack is an artifact that was rolled back in an environment and has not
 // been deployed there since.
 type RolledBack struct {
-	Deployment string `json:"deployment"` // ID of the deployment that had it
+	Deployment string `json:"deployment"` // ID of the deployment that was rolled back
 	Name       string `json:"name,omitempty"`
 	Digest     string `json:"digest"`
 	Commit     string `json:"commit,omitempty"`
@@ -135,7 +137,7 @@ type RolledBack struct {
 	// SettingsOnly means that the digest stayed live with other settings.
 	SettingsOnly bool   `json:"settingsOnly,omitempty"`
 	Undone       bool   `json:"undone,omitempty"` // rolled back by its own run, not by a user
-	By           string `json:"by"`               // the run that rolled it back
+	By           string `json:"by"`               // the run that performed the rollback
 	At           int64  `json:"t"`
 }
 
@@ -155,7 +157,7 @@ type Versions struct {
 type Candidate struct {
 	Artifact
 	Run       string `json:"run"`
-	Exempt    bool   `json:"exempt,omitempty"` // a retry, rollback or restart, which is never outdated
+	Exempt    bool   `json:"exempt,omitempty"` // the run is a retry, rollback or restart, so the artifact is never outdated
 	Workflow  string `json:"wf"`
 	Settings  string `json:"settings,omitempty"`
 	StartedAt int64  `json:"t0"`                // when the run, or its topmost parent, started
@@ -163,19 +165,21 @@ type Candidate struct {
 	EventAt   int64  `json:"eventAt,omitempty"`
 	// Reverts is the ID of the deployment that a rollback was requested for.
 	Reverts string `json:"reverts,omitempty"`
-	// Ancestry is what the build reported.
+	// Ancestry is the commit ancestry that the artifact's build reported.
 	Ancestry events.CommitAncestry `json:"ancestry,omitzero"`
 }
 
-// Verdict says how a candidate relates to the versions of an environment.
+// Verdict is the result of comparing an artifact that a run intends to deploy with
+// an environment's live and rolled-back versions.
 type Verdict struct {
 	Name     string `json:"name,omitempty"`
 	Ref      string `json:"ref"`
-	Order    string `json:"order,omitempty"`    // OrderOlder and others; empty if there is nothing to compare
-	Outdated bool   `json:"outdated,omitempty"` // it must not be deployed
-	// RolledBack means that it is outdated because it was rolled back.
+	Order    string `json:"order,omitempty"`    // one of the Order constants; empty if there is nothing to compare
+	Outdated bool   `json:"outdated,omitempty"` // the candidate must not be deployed
+	// RolledBack means that the candidate is outdated because it was rolled back
+	// earlier.
 	RolledBack bool   `json:"rolledBack,omitempty"`
-	Commits    int    `json:"commits,omitempty"` // how many an older candidate would remove; 0 if unknown
+	Commits    int    `json:"commits,omitempty"` // number of commits that deploying an older candidate would remove; 0 if unknown
 	Live       string `json:"live,omitempty"`    // the live commit, or the live artifact if it has no commit
 	Run        string `json:"run,omitempty"`     // the run that deployed the live version, or rolled the candidate back
 
@@ -188,12 +192,13 @@ func (v Verdict) NeedsNotice() bool {
 	return v.Outdated || v.Order == OrderOlder || v.RolledBackBy != "" || v.Unplanned
 }
 
-// Watch asks an environment to report when candidates become older than its live
-// version, and carries its reports.
+// Watch is a run's request to be notified when the artifacts that it intends to
+// deploy become older than an environment's live version. The environment's
+// notifications use the same type.
 type Watch struct {
 	Run         string      `json:"run"`
 	Environment string      `json:"env"`
-	Candidates  []Candidate `json:"candidates,omitempty"` // in a request
+	Candidates  []Candidate `json:"candidates,omitempty"` // in a request: the artifacts that the run intends to deploy
 	Verdicts    []Verdict   `json:"verdicts,omitempty"`   // in a report: only candidates that are older or outdated
 	N           int64       `json:"n,omitempty"`          // in a report: sequence number
 }
@@ -202,23 +207,23 @@ type Watch struct {
 type Priority struct {
 	Preempt     bool   `json:"preempt,omitempty"`     // cancel a canary that holds the lock
 	SkipWindows bool   `json:"skipWindows,omitempty"` // windows and freezes do not apply
-	Hold        string `json:"hold,omitempty"`        // ID of its own hold; with one, the holds of rollbacks do not apply
-	By          string `json:"by,omitempty"`          // who requested it
+	Hold        string `json:"hold,omitempty"`        // ID of the hold placed with this rollback; if set, holds placed by rollbacks do not block it
+	By          string `json:"by,omitempty"`          // the user who requested the rollback or restart
 }
 
 // Preemption asks the run that holds an environment to cancel its canary there.
 type Preemption struct {
 	Environment string `json:"env"`
 	Grant       int64  `json:"grant"`
-	Run         string `json:"run"` // the rollback
+	Run         string `json:"run"` // ID of the rollback's run
 	By          string `json:"by"`  // who requested the rollback
 }
 
 // Verification lists artifacts that a run deployed to an environment and then
 // checked with other states there.
 type Verification struct {
-	Failed []string `json:"failed,omitempty"` // a state did not succeed
-	Passed []string `json:"passed,omitempty"` // that state succeeded on a later visit
+	Failed []string `json:"failed,omitempty"` // artifacts for which a checking state did not succeed
+	Passed []string `json:"passed,omitempty"` // artifacts for which the failed state succeeded on a later visit
 }
 
 // Redeploy describes a run that rolls back or restarts one environment. The run
@@ -239,13 +244,13 @@ type Redeploy struct {
 	With     Values  `json:"with,omitempty"`
 	Settings string  `json:"settings,omitempty"` // see DeploymentEntry.Settings
 	EventAt  int64   `json:"eventAt,omitempty"`  // see DeploymentEntry.EventAt
-	Guards   []Guard `json:"guards,omitempty"`   // in the order in which they were given
+	Guards   []Guard `json:"guards,omitempty"`   // the original deployment's approvals, in the order in which they were given
 
 	Previous  bool   `json:"previous,omitempty"`  // the target is the previous version
 	Expedited bool   `json:"expedited,omitempty"` // the requester's role skips approvals and windows
-	Hold      string `json:"hold,omitempty"`      // ID of the hold that was placed with it
+	Hold      string `json:"hold,omitempty"`      // ID of the environment hold that was placed with the rollback
 
-	Roles    []string `json:"roles,omitempty"`    // the requester's roles that expedite it
+	Roles    []string `json:"roles,omitempty"`    // the requester's roles that allow an expedited rollback
 	Restarts []string `json:"restarts,omitempty"` // names of other live artifacts that a restart covers
 }
 
@@ -256,8 +261,8 @@ const RollbackHold = "rollback-"
 type Guard struct {
 	Workflow string `json:"wf"`
 	State    string `json:"state"`
-	// Scope has the inputs and outputs that the approval reads if it belongs to a
-	// parent of the run that deployed.
+	// Scope holds the inputs and outputs that the approval reads. It is set only if the
+	// approval belongs to a parent of the run that deployed.
 	Scope Values `json:"scope,omitempty"`
 }
 

@@ -13,8 +13,9 @@ import (
 // value may be a string, or a list or map of strings.
 var sentenceKeys = keySet("reason reasons why warnings missing text message error verdict lapsed authorsOf back unsaid kept off skipped")
 
-// dataKeys are the JSON keys whose contents come from users and workers. They have
-// no sentences of their own, but an expression may have copied one into them.
+// dataKeys are the JSON keys whose contents come from users and workers. Penstock
+// writes no messages under them, but an expression may have copied a generated
+// message there.
 var dataKeys = keySet("inputs outputs values with facts labels bound attested reads target config event raw inherited value")
 
 func keySet(keys string) map[string]bool {
@@ -39,7 +40,7 @@ func (w *rewording) restore(stored, replayed map[string]any) {
 	for part := range replayed {
 		replayed[part] = w.restoreSentences(part, stored[part], replayed[part], false)
 	}
-	var pairs []string // longest first, because one sentence may contain another
+	var pairs []string // replace the longest sentences first, because one may contain another
 	for _, text := range slices.SortedFunc(maps.Keys(w.stored), func(a, b string) int { return cmp.Or(len(b)-len(a), cmp.Compare(a, b)) }) {
 		pairs = append(pairs, text, w.stored[text])
 	}

@@ -9,8 +9,9 @@ import (
 )
 
 // admitTasks checks the tasks that have just received an environment's lock against
-// its versions, ends those that must not start, and returns the others. It runs once
-// for each grant, so nothing is skipped between a migration and its deployment.
+// the environment's live and rolled-back versions. It ends the tasks that must not
+// start and returns the others. It runs only once for each lock grant, so a
+// deployment is never skipped after its migration has run.
 func (x *step) admitTasks(g *record.Granted, waiting []*Task) []*Task {
 	if g.Versions == nil {
 		return waiting
@@ -66,7 +67,8 @@ func (x *step) compareWithLive(w plannedWork, versions *record.Versions) (verdic
 	return verdicts
 }
 
-// deploymentsOf returns a task's own deployment, or else those that follow it.
+// deploymentsOf returns the deployment that a task performs or, for any other task,
+// the deployments that follow it in its environment.
 func (x *step) deploymentsOf(t *Task) []plannedWork {
 	if !t.Deploys {
 		return x.upcomingDeployments(t.Env)
@@ -90,7 +92,8 @@ func (x *step) upcomingDeployments(env string) (ahead []plannedWork) {
 	return ahead
 }
 
-// skipOutdated reports that a deployment is skipped, and returns the error of its task.
+// skipOutdated emits the event that an outdated deployment was skipped, and returns
+// the error with which its task ends.
 func (x *step) skipOutdated(path, env string, v record.Verdict) *events.TaskError {
 	reason := x.outdatedText(env, v)
 	x.emit(events.DeploymentSkipped, events.Happening{State: path, Environment: env, Artifact: v.Ref, Reason: reason})
@@ -137,7 +140,7 @@ func (x *step) blockDeployment(t *Task) bool {
 			x.dropTask(t, events.Failed, err)
 			return true
 		}
-		if v := x.verdictOn(t.Env, a); v.Outdated && !x.s.Retried { // an earlier task under this lock ran for another deployment
+		if v := x.verdictOn(t.Env, a); v.Outdated && !x.s.Retried { // admitTasks may have admitted the run for a different deployment under the same lock
 			x.endTask(t, events.Superseded, nil, x.skipOutdated(t.Path, t.Env, v))
 			return true
 		}
@@ -150,9 +153,10 @@ func isOutdated(outcome string, err *events.TaskError) bool {
 	return outcome == events.Superseded && err != nil && err.Code == events.CodeOutdated
 }
 
-// recheckPromotion requests the promotion proofs for an environment again, because
-// an artifact may have been rolled back while the run waited. It reports whether the
-// run must wait for the responses, which it does while holding the lock.
+// recheckPromotion asks the source environments again whether the artifacts may be
+// promoted, because an artifact may have been rolled back while the run waited. It
+// reports whether the run must wait for the responses. The run keeps the lock while
+// it waits.
 func (x *step) recheckPromotion(g *record.Granted) bool {
 	env := g.Environment
 	p := x.promotionSpec(env)
@@ -164,7 +168,7 @@ func (x *step) recheckPromotion(g *record.Granted) bool {
 		for _, from := range x.stableEnvNames(p.Environments...) {
 			key := soakProofKey(from, artifact, p.Soak.D().Milliseconds())
 			proof := x.s.Proofs[key]
-			if proof == nil || !proof.Proven && !x.isRechecking(key) || proof.By == x.s.ID && x.s.Put[from] != nil { // nothing changes there while the run has that lock
+			if proof == nil || !proof.Proven && !x.isRechecking(key) || proof.By == x.s.ID && x.s.Put[from] != nil { // no recheck is needed while this run holds the source environment's lock
 				continue
 			}
 			keys = append(keys, key)
@@ -183,7 +187,8 @@ func (x *step) recheckPromotion(g *record.Granted) bool {
 	return len(keys) > 0
 }
 
-// isRechecking reports whether a proof was requested again and has no response yet.
+// isRechecking reports whether a promotion check was repeated and is still waiting
+// for its response.
 func (x *step) isRechecking(key string) bool {
 	for _, keys := range x.s.Rechecks {
 		if slices.Contains(keys, key) {
@@ -193,7 +198,9 @@ func (x *step) isRechecking(key string) bool {
 	return false
 }
 
-// finishRecheck releases the locks that were only held for a proof which has failed.
+// finishRecheck records that a repeated promotion check has been answered. Once all
+// of an environment's checks are answered, it releases the idle lock if the run is
+// paused or may no longer enter.
 func (x *step) finishRecheck(key string) {
 	for _, env := range sortedKeys(x.s.Rechecks) {
 		x.s.Rechecks[env] = slices.DeleteFunc(slices.Clone(x.s.Rechecks[env]), func(k string) bool { return k == key })

@@ -41,8 +41,9 @@ func (x *step) beginAnalysis(t *Task, d time.Duration) {
 	}
 }
 
-// analysisMetrics returns a deployment's watched metrics, which are evaluated during
-// all steps, or its other metrics.
+// analysisMetrics returns a deployment's metrics. If watched is true, it returns
+// those that are evaluated during all steps, and otherwise those that are evaluated
+// only in analysis steps.
 func (x *step) analysisMetrics(t *Task, watched bool) (selected []*workflows.Metric) {
 	if d := x.deploySpec(t); d != nil {
 		for _, m := range d.Analysis {
@@ -92,7 +93,7 @@ func (r *Roll) resumeTimers(now int64) {
 func (x *step) queueDueSamples(t *Task, metrics []*workflows.Metric) {
 	for _, m := range metrics {
 		if seen := t.Roll.metricState(m); seen.NextAt > 0 && seen.NextAt <= x.now {
-			seen.NextAt = 0 // rescheduled when this sample ends
+			seen.NextAt = 0 // the next sample is scheduled when this one ends
 			x.queueSample(t, m)
 		}
 	}
@@ -116,7 +117,7 @@ func (x *step) handleSampleEnd(s *Task, outputs record.Values) {
 	}
 	i := slices.IndexFunc(x.deploySpec(t).Analysis, func(m *workflows.Metric) bool { return t.Path+"."+m.Name == s.Path })
 	if i < 0 {
-		return // unreachable unless the definition is not the pinned one
+		return // unreachable as long as the run uses the definition that it started with
 	}
 	m := x.deploySpec(t).Analysis[i]
 	if m.Watch && !t.isWatched() || !m.Watch && t.Status != taskAnalyzing {
@@ -132,7 +133,7 @@ func (x *step) handleSampleEnd(s *Task, outputs record.Values) {
 		seen.Neither++
 	}
 	now := x.now
-	if t.Roll.Stopped > 0 && !m.Watch { // the analysis timer is suspended
+	if t.Roll.Stopped > 0 && !m.Watch { // while the analysis is suspended, use the time at which it stopped
 		now = t.Roll.Stopped
 	}
 	t.Roll.scheduleSample(m, now)

@@ -126,8 +126,8 @@ func hasInheritedVote(a *Approval, who string) bool {
 	return vote.Kept && vote.Lapsed == ""
 }
 
-// noSeatReason returns why a user with the given roles cannot fill any seat of the
-// quorum, or "".
+// noSeatReason returns why a user with the given roles cannot count toward the
+// approval's quorum, or "" if the user can.
 func (x *step) noSeatReason(spec *workflows.Approval, who string, roles []string) string {
 	if spec == nil || len(spec.Quorum) == 0 || slices.ContainsFunc(spec.Quorum, func(q *workflows.Seat) bool { return slices.Contains(roles, q.Role) }) {
 		return ""
@@ -304,7 +304,7 @@ func (x *step) votesForEnvironment(env string) []Decision {
 		}
 	}
 	for i := range said {
-		said[i].For = nil // already validated, and the delegations are not in this list
+		said[i].For = nil // drop the delegations, which were already validated and cannot be checked against this list
 	}
 	return said
 }

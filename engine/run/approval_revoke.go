@@ -118,7 +118,7 @@ func (x *step) revocationReason(a *Approval, d Decision) string {
 	}
 	switch {
 	case why != "" && len(lost) > 0:
-		return fmt.Sprintf("%s lost the role %s", cmp.Or(d.As, d.User), joinWords(lost)) // the user may have regained the role since
+		return fmt.Sprintf("%s lost the role %s", cmp.Or(d.As, d.User), joinWords(lost)) // use the past tense, because the user may have regained the role since
 	case why != "" || d.Decision != events.Delegate:
 		return why
 	case !x.knownUsers()[d.To]:

@@ -55,7 +55,7 @@ func (x *step) addLiveCommits(t *Task, with map[string]any) {
 			for _, s := range append([]record.Source{x.s.Ran[env]}, x.s.Beside[env]...) {
 				if s.Commit != "" && SameRepository(s.Repository, repository) {
 					commits[s.Commit], first = true, false
-					break // use only the newest
+					break // use only the newest commit of the repository in each environment
 				}
 			}
 		}
@@ -156,15 +156,15 @@ func (x *step) recordSource(t *Task, facts map[string]any, outputs record.Values
 		x.s.Source = s
 		return
 	}
-	if x.s.Core < coreVersionSources && digest != "" && len(x.s.Built) < legacyMaxArtifactSources { // the run builds several repositories
+	if x.s.Core < coreVersionSources && digest != "" && len(x.s.Built) < legacyMaxArtifactSources { // before core version 7, only sources from additional repositories were stored
 		setEntry(&x.s.Built, digest, s)
 	}
 }
 
 const (
-	maxArtifactSources       = 200 // artifacts whose source a run stores
+	maxArtifactSources       = 200 // maximum number of artifacts whose source a run stores
 	legacyMaxArtifactSources = 50  // the limit before core version 7, not counting the first repository built
-	maxRefBytes              = 250 // length of a branch or tag name
+	maxRefBytes              = 250 // maximum length of a branch or tag name
 )
 
 // addArtifactSources stores the sources of artifacts, by digest.

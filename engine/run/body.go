@@ -107,17 +107,17 @@ func (x *step) taskActivity(t *Task) workflows.Activity {
 			Retry: notifyRetryPolicy(t.Note != nil)}
 	case x.isUndo(t):
 		return x.undoActivity(t.Of, t.Member)
-	case t.Of != "": // a sample
+	case t.Of != "": // the task samples a metric
 		return workflows.Activity{Task: t.Kind, StartTimeout: workflows.Duration(sampleStartTimeout), Timeout: workflows.Duration(sampleTimeout)}
 	case t.Closing:
 		if f := x.finallySpec(t); f != nil {
 			return f.Activity
 		}
-		return workflows.Activity{} // unreachable unless the definition is not the pinned one
+		return workflows.Activity{} // unreachable as long as the run uses the definition that it started with
 	}
 	b := x.bodyAt(t.Path)
 	if b == nil {
-		return workflows.Activity{} // also unreachable
+		return workflows.Activity{} // unreachable as long as the run uses the definition that it started with
 	}
 	if t.Resumes != "" {
 		return x.resumedActivity(t, b)

@@ -25,7 +25,7 @@ func (x *step) breakGlass(b *events.BreakGlass) {
 	setEntry(&x.s.Glass, b.Environment, &Cancelled{By: x.in.By, Reason: b.Reason, At: x.now})
 	x.recordOverride(b.Environment, b.Reason, x.d.Now.Environment(b.Environment).Spec.BreakGlass.ReviewWithin)
 	for _, t := range x.s.Tasks {
-		if t.Status == taskAwaitingEnv && t.Env == b.Environment && t.Before == "" { // already waiting for the lock
+		if t.Status == taskAwaitingEnv && t.Env == b.Environment && t.Before == "" { // the task is already queued for the lock, so repeat its request with the override
 			x.send(record.Environment, t.Env, record.Input{Kind: record.InEnvRequest,
 				Request: &record.EnvRequest{Run: x.s.ID, State: t.Path, Glass: true, Priority: x.lockPriority()}})
 			break

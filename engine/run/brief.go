@@ -54,7 +54,7 @@ func classifyWait(d Definitions, s *State, r *events.WaitReason) string {
 			return events.DoingPeople
 		}
 	case events.WaitHeld:
-		if r.Environment == "" { // held by a condition, not by a window
+		if r.Environment == "" { // without an environment, a condition is holding the run rather than a deployment window
 			return events.DoingStuck
 		}
 		return s.classifyClosure(env)
@@ -100,9 +100,9 @@ func (s *State) classifyClosure(env string) string {
 	return events.DoingWaits
 }
 
-// Progress returns the position of a run on the shortest path to success, as step of
-// steps. If success is no longer reachable, it uses the last state from which it
-// was. Both are 0 if the position is unknown.
+// Progress returns a run's current step and the total number of steps on the
+// shortest path to success. If success is no longer reachable, it uses the last
+// state from which it was. Both numbers are 0 if the position is unknown.
 func Progress(w *workflows.Workflow, s *State) (step, steps int) {
 	ahead := ToSuccess(w)
 	behind := stateDistances(w, func(name string, _ *workflows.State) bool { return name == w.Spec.Initial }, false)

@@ -42,8 +42,8 @@ func TestCancel_EndsRunsInAnySimulatedState(t *testing.T) {
 			if !slices.ContainsFunc(s.runs, func(w *runFixture) bool { return !w.state.Done() }) {
 				break
 			}
-			// In onCancel and in finally tasks, the run may wait for users or workers again, so
-			// it is canceled again.
+			// Cancel again, because onCancel states and finally tasks may also wait for users or
+			// workers.
 			for _, w := range s.runs {
 				again := n == 1 && (w.defs.Workflow.Spec.OnCancel != "" || w.state.Phase != "running") || n == 2 && w.state.Phase != "running"
 				if !w.state.Done() && !again {

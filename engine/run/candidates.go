@@ -36,8 +36,8 @@ func (x *step) addAncestry(byCommit map[string]events.CommitAncestry) {
 	}
 }
 
-// ancestryOf returns what a build, or else the environment that an artifact is
-// promoted from, knows about its commit.
+// ancestryOf returns the ancestry of an artifact's commit, as reported by the build
+// or else by the environment that the artifact is promoted from.
 func (x *step) ancestryOf(a record.Artifact) events.CommitAncestry {
 	if ancestry, ok := x.s.Ancestry[a.Source.Commit]; ok {
 		return ancestry
@@ -75,7 +75,8 @@ func artifactData(b *workflows.Body) map[string]*workflows.Data {
 	return nil
 }
 
-// plannedWork is one body of a state, for one member if the state is a forEach.
+// plannedWork is the work that a state or one of its branches will do. In a forEach
+// state, it is the work for one member.
 type plannedWork struct {
 	body            *workflows.Body
 	env, as, member string
@@ -200,7 +201,7 @@ func (x *step) reachableStates(successOnly bool) []*workflows.State {
 		}
 	}
 	visit(x.s.At)
-	for i := 0; i < len(states); i++ { // states grows
+	for i := 0; i < len(states); i++ { // the loop appends to states, so range cannot be used
 		for _, arm := range states[i].Arms() {
 			if !successOnly || arm.Takes(events.Succeeded) {
 				visit(arm.To)
@@ -231,12 +232,12 @@ func LockedArtifacts(d Definitions, s *State, in record.Input) []string {
 			}
 		}
 	}
-	for _, e := range s.Effects { // a canary that another state resumes
+	for _, e := range s.Effects { // include started deployments, because another state may resume a canary
 		for _, ref := range e.artifacts() {
 			digests[events.ArtifactDigest(ref)] = true
 		}
 	}
-	if a := in.Attempt; a != nil && a.Result != nil { // a build under the lock
+	if a := in.Attempt; a != nil && a.Result != nil { // include an artifact that was just built while the run holds the lock
 		digests[events.ArtifactDigest(record.Text(a.Result.Outputs["digest"]))] = true
 	}
 	return slices.Sorted(maps.Keys(digests))

@@ -9,11 +9,12 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// The states that follow a deployment in its environment, such as smoke tests, check
-// it. If one does not succeed, the artifact does not count as succeeded there.
+// The states that follow a deployment in the same environment, such as smoke tests,
+// act as checks of that deployment. If one of them does not succeed, the artifact
+// does not count as having succeeded in the environment.
 
-// recordChecks applies the outcome of the current state, which leads to the state
-// next, to the environments that it worked in.
+// recordChecks records the outcome of the current state as a check result for each
+// environment that the state used. next is the state that the run enters next.
 func (x *step) recordChecks(outcome string, err *events.TaskError, next string) {
 	if isOutdated(outcome, err) || len(x.s.Tracked) == 0 {
 		return
@@ -29,7 +30,7 @@ func (x *step) recordChecks(outcome string, err *events.TaskError, next string) 
 				continue
 			}
 			worked = true
-			if t.Deploys { // a deployment that failed says nothing about the one before it
+			if t.Deploys { // a failed deployment does not count against the artifact that was deployed before it
 				failed = failed || t.Outcome == events.Succeeded && (gateFailed || x.isCanceling())
 			} else {
 				failed = failed || t.Outcome != events.Succeeded || gateFailed || x.isCanceling()
@@ -77,7 +78,8 @@ func (x *step) canSucceed(name string, seen map[string]bool) bool {
 	return endsHere
 }
 
-// recordFailedBranches applies failed branches before their locks are released early.
+// recordFailedBranches records failed branches as failed checks before their locks
+// are released early.
 func (x *step) recordFailedBranches() {
 	for _, t := range x.s.Tasks {
 		if x.isTracking(t.Env) && !t.Deploys && t.Of == "" && (t.Outcome == events.Failed || t.Outcome == events.TimedOut) {
@@ -100,7 +102,8 @@ func (x *step) failChecks(env string) {
 	}
 }
 
-// passChecks restores the artifacts once every state that failed has succeeded on a later visit.
+// passChecks makes the deployed artifacts count as succeeded again once every state
+// that failed in the environment has succeeded on a later visit.
 func (x *step) passChecks(env string) {
 	if !slices.Contains(x.s.FailedChecks[env], x.s.At) {
 		return

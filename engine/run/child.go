@@ -68,7 +68,7 @@ func (x *step) inheritFromParent(p *record.Parent) {
 		return
 	}
 	x.s.Parent = new(*p)
-	x.s.Parent.Built, x.s.Parent.Ancestry = nil, nil // stored directly in the state instead
+	x.s.Parent.Built, x.s.Parent.Ancestry = nil, nil // the run's own state holds these, so do not store them twice
 	x.s.Ancestry, x.s.Retried = cloneMap(p.Ancestry), p.Retried
 	x.s.RequestedBy, x.s.Starter, x.s.Authors, x.s.AuthorsSet, x.s.Source = p.RequestedBy, p.Starter, p.Authors, p.AuthorsSet, p.Source
 	x.s.Built = cloneMap(p.Built)

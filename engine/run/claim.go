@@ -18,8 +18,9 @@ func workerRolledBack(r events.Result) bool {
 	return b
 }
 
-// isCleanFailure reports whether a deploy attempt itself failed, which by contract
-// leaves nothing behind. An attempt that only returned an invalid result did deploy.
+// isCleanFailure reports whether a worker reported a deploy attempt as failed, which
+// by the worker contract means that the environment is unchanged. An attempt that
+// failed only because its result was invalid did deploy, so it does not count.
 func isCleanFailure(r events.Result) bool {
 	if r.Outcome != events.Failed {
 		return false
@@ -49,13 +50,13 @@ func (x *step) recordEnvironmentResult(t *Task, r events.Result, outputs record.
 		if t.Runs == events.RunsOnce && !workerRolledBack(r) && wasInterrupted(r.Outcome) {
 			x.s.keepLock(t.Env, t.Path, unknown)
 		}
-	case t.Of != "": // an undo; handleUndoEnd records its result
-	case r.Outcome == events.Succeeded && t.Roll != nil: // completeRollout records it after the last step
+	case t.Of != "": // the task is an undo, whose result handleUndoEnd records
+	case r.Outcome == events.Succeeded && t.Roll != nil: // completeRollout records the deployment after the last step
 		x.s.stopKeepingLock(t.Env)
 	case r.Outcome == events.Succeeded:
 		x.recordDeployed(t, outputs)
 	case workerRolledBack(r):
-	case isCleanFailure(r): // by contract it left nothing behind
+	case isCleanFailure(r): // a clean failure leaves the environment unchanged
 	default:
 		x.s.keepLock(t.Env, t.Path, unknown)
 	}
@@ -106,7 +107,7 @@ func (x *step) retainUnfinishedLocks() {
 
 // releaseLocksNotUsedBy releases the locks that the next state does not need.
 func (x *step) releaseLocksNotUsedBy(next string) {
-	maps.DeleteFunc(x.s.Doors, func(env string, _ *Door) bool { return x.s.Grants[env] == 0 }) // the run has not entered these
+	maps.DeleteFunc(x.s.Doors, func(env string, _ *Door) bool { return x.s.Grants[env] == 0 }) // forget the status of environments that the run has not entered
 	if len(x.s.Grants) == 0 {
 		return
 	}
@@ -118,8 +119,8 @@ func (x *step) releaseLocksNotUsedBy(next string) {
 	}
 }
 
-// releaseIdleLocks releases every lock that no unfinished task uses. A pending
-// request that is granted later is rejected then.
+// releaseIdleLocks releases every lock that no unfinished task uses. A pending lock
+// request is not withdrawn; its grant is declined when it arrives.
 func (x *step) releaseIdleLocks() {
 	inUse := map[string]bool{}
 	for _, t := range x.s.Tasks {
@@ -169,7 +170,7 @@ func (x *step) stateEnvironments(st *workflows.State) []string {
 	used := map[string]bool{}
 	for _, b := range st.Bodies() {
 		if st.ForEach != nil {
-			break // members release their locks individually
+			break // forEach members release their locks individually
 		}
 		used[x.d.Now.Known(b.Environment)] = true
 		if d := b.Rollout(); d != nil {
@@ -203,5 +204,5 @@ func (s *State) keepsLockFor(env, path string) bool {
 	if keptFor, ok := s.KeptFor[env]; ok {
 		return keptFor == path
 	}
-	return strings.HasPrefix(s.Kept[env], path+" ") // older records have only the sentence
+	return strings.HasPrefix(s.Kept[env], path+" ") // older records store only the reason, which starts with the path
 }

@@ -239,7 +239,7 @@ func (x *step) recordUndone(e *Effect) {
 	x.reportUndone(e)
 	if e.Deploys {
 		for _, artifact := range e.artifacts() {
-			if !slices.Contains(slices.Collect(maps.Values(e.PreviousNamed)), artifact) { // a name that did not change stays live
+			if !slices.Contains(slices.Collect(maps.Values(e.PreviousNamed)), artifact) { // skip a named artifact that the deployment did not change, because it stays live
 				x.forgetProofs(e.Env, artifact)
 				setEntry(&x.s.Undone, e.Env, append(slices.Clone(x.s.Undone[e.Env]), artifact))
 			}
@@ -261,7 +261,7 @@ func (x *step) recordRestored(e *Effect) {
 	known := e.Before != nil && SameArtifact(e.Before.Artifact, e.Previous) || e.Before == nil && e.Previous == ""
 	switch there := x.s.There[e.Env]; {
 	case known && (there == nil && e.Before == nil || there != nil && e.Before != nil && there.Run == e.Before.Run && there.Grant == e.Before.Grant):
-		delete(x.s.Put, e.Env) // unchanged since the lock was granted
+		delete(x.s.Put, e.Env) // the environment is back to its state when the lock was granted, so there is nothing to report
 	case known && e.Before != nil:
 		setEntry(&x.s.Put, e.Env, e.Before)
 	default:

@@ -136,8 +136,8 @@ func artifactsText(artifacts []string) string {
 // maxListedItems is the number of artifacts or warnings that a message lists.
 const maxListedItems = 5
 
-// reviewableLookup returns a lookup function that is limited to inputs and outputs,
-// the values that approvers review.
+// reviewableLookup returns a variable lookup function that exposes only inputs and
+// outputs, which are the values that approvers review.
 func (x *step) reviewableLookup(a *Approval) func(name string) (any, bool) {
 	return func(name string) (any, bool) {
 		if v, ok := x.guardScope(a)[name]; ok {

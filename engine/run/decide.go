@@ -103,7 +103,7 @@ func (x *step) checkDecisionAllowed(a *Approval, d *events.Decide, roles, delega
 	previous, hasPrevious := latestDecision(a.Said, who)
 	switch d.Decision {
 	case events.Withdraw:
-		if hasPrevious && previous.Decision != events.Withdraw { // allowed even if the user has since lost their roles
+		if hasPrevious && previous.Decision != events.Withdraw { // a user may withdraw a decision even after losing their roles
 			return "", ""
 		}
 	case events.Escalate:
@@ -243,9 +243,9 @@ func hasDelegated(decisions []Decision, who, to string) bool {
 	return word.Decision == events.Delegate && word.To == to
 }
 
-// unfilledSeats assigns distinct users to as many quorum seats as possible and
-// returns the number of empty seats for each quorum entry. A user fills one seat,
-// for any role that they held when they decided.
+// unfilledSeats returns how many approvals each quorum entry still needs. It uses
+// bipartite matching to assign the voters to as many required approvals (seats) as
+// possible. Each user fills one seat, for any role that they held when they decided.
 func unfilledSeats(quorum []*workflows.Seat, votes []Decision) []int {
 	type seat struct{ line, holder int }
 	var seats []seat
@@ -261,7 +261,7 @@ func unfilledSeats(quorum []*workflows.Seat, votes []Decision) []int {
 				continue
 			}
 			tried[i] = true
-			// the current holder may be able to take another seat
+			// Take the seat if it is empty or if its current holder can move to another seat.
 			if seats[i].holder < 0 || place(seats[i].holder, tried) {
 				seats[i].holder = person
 				return true

@@ -9,8 +9,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// UnreadEnvironments returns the names in the workflow's calls of deployed() whose
-// value the run has not fixed yet. s is nil before the start.
+// UnreadEnvironments returns the environment names that the workflow passes to
+// deployed() and whose values the run has not read and pinned yet. s is nil if the
+// run has not started.
 func UnreadEnvironments(d Definitions, s *State) (names []string) {
 	for _, ref := range d.Workflow.Reads {
 		if ref[0] != workflows.DeployedScope || len(ref) < 2 || slices.Contains(names, ref[1]) {
@@ -23,8 +24,9 @@ func UnreadEnvironments(d Definitions, s *State) (names []string) {
 	return names
 }
 
-// WithLiveVersions returns a copy of s for Inspect, in which the environments that p
-// reads and the run has not read yet have their current version.
+// WithLiveVersions returns a copy of s for Inspect. For each environment that the
+// expression p reads with deployed() and the run has not read yet, the copy holds
+// the current live version.
 func WithLiveVersions(s *State, p workflows.Program, live func(environment string) record.Values) *State {
 	s = s.clone()
 	for _, ref := range p.Refs() {
@@ -49,11 +51,12 @@ func (x *step) readRefs(extra map[string]any, refs [][]string) record.Values {
 	return record.Cut(x.scopeLookup(extra), refs)
 }
 
-// checkDeployedReads returns an error if a task waits for the promotion of an artifact
-// that deployed() does not have. That value is fixed, so waiting cannot help.
+// checkDeployedReads returns an error if a task is waiting to promote an artifact
+// that is missing from the result of deployed(). That result is pinned at its first
+// read, so waiting cannot help.
 func (x *step) checkDeployedReads(t *Task) *events.TaskError {
 	deployments := x.deploymentsOf(t)
-	if len(deployments) != 1 { // the run may take another path
+	if len(deployments) != 1 { // with several possible deployments, the run may never reach the faulty one
 		return nil
 	}
 	artifacts := artifactData(deployments[0].body)
@@ -72,8 +75,8 @@ func (x *step) checkDeployedReads(t *Task) *events.TaskError {
 	return nil
 }
 
-// withoutNewReads prevents a lookahead at later states from pinning the value of
-// deployed() early, until restore is called.
+// withoutNewReads keeps calls of deployed() from pinning their values until restore
+// is called. Use it when evaluating the expressions of later states ahead of time.
 func (x *step) withoutNewReads() (restore func()) {
 	deployed := x.in.Deployed
 	x.in.Deployed = nil

@@ -84,7 +84,7 @@ func (x *step) recordEffectResult(t *Task, r events.Result, outputs record.Value
 	case !nothing:
 		e.Status = effectUnknown
 	case !e.hasDeployedStep():
-		t.Place = e.Place // for the next attempt
+		t.Place = e.Place // keep the environment snapshot for the next attempt
 		x.forgetEffect(e)
 	}
 }

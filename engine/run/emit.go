@@ -34,7 +34,7 @@ func (x *step) sendEvent(st *workflows.State) {
 	// Runs that the event triggers are attributed to this run's requester.
 	x.s.Outbox[len(x.s.Outbox)-1].Input.By = x.s.RequestedBy
 	h := events.Happening{State: x.s.At, Visit: x.s.Visit, Cause: &events.Cause{ID: ev.ID, Source: ev.Source, Type: ev.Type}}
-	if x.in.Large == 0 { // an oversized record carries the data only in the outbox
+	if x.in.Large == 0 { // if the record was too large, keep the data only in the outbox
 		h.Data = data
 	}
 	x.emit(events.RunEmitted, h)
@@ -56,7 +56,7 @@ func (x *step) buildEventData(e *workflows.Emit, ev *events.Event) (data any, ra
 		}
 		ev.DataContentType = "application/json"
 	}
-	if raw, err = json.Marshal(ev); err != nil { // unreachable: its data is JSON
+	if raw, err = json.Marshal(ev); err != nil { // unreachable: the event's data is already valid JSON
 		return nil, nil, err
 	}
 	if len(raw) > maxEmittedEventBytes || x.in.Large > 0 && e.Data != nil && jsonSize(x.s)+len(raw) > MaxState {

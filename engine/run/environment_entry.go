@@ -69,7 +69,7 @@ func (x *step) entryBlocker(t *Task) string {
 		return blockedByPromotion
 	}
 	anew, people := x.s.Anew[t.Env], len(x.failingRules(t.Env, true)) > 0 || x.approvalNeedingRevote(t.Env) != nil
-	if anew || x.s.Grants[t.Env] == 0 && (people || x.skipsWhenClosed(t)) && x.s.Redeploy == nil { // approvals for a rollback are requested right away
+	if anew || x.s.Grants[t.Env] == 0 && (people || x.skipsWhenClosed(t)) && x.s.Redeploy == nil { // check the window before asking for approval, except in a rollback, which asks right away
 		if d := x.environmentStatus(t.Env, t.Path); d.Asked || !d.Open {
 			return blockedByWindow
 		}
@@ -159,14 +159,14 @@ func (x *step) handleEnvironmentStatus(e *record.EnvState) {
 	}
 	setEntry(&x.s.Heard, e.Environment, e.N)
 	if was != nil && was.Rules {
-		return // the rules are evaluated again, and the status is requested once they pass
+		return // the definitions may have changed; the run evaluates the rules again and requests the status once they pass
 	}
 	if x.recordFlagSwitch(e.Environment, h.State, e.Off) && was == nil && e.Open {
 		return // only the flag changed; no window affects the run
 	}
 	setEntry(&x.s.Doors, e.Environment, &Door{Open: e.Open, Reason: e.Reason, Closure: e.Closure, Until: e.Until, AtEnd: e.AtEnd})
 	switch {
-	case !e.Open && was != nil && !was.Asked && !was.Open && was.Reason == e.Reason && was.Until == e.Until: // already reported
+	case !e.Open && was != nil && !was.Asked && !was.Open && was.Reason == e.Reason && was.Until == e.Until: // the run has already emitted an event for this closure
 	case !e.Open:
 		x.emit(events.EnvironmentClosed, h)
 	case was != nil && !was.Asked && !was.Open:
@@ -279,7 +279,8 @@ func promotionWithoutFlag(p workflows.Promotion) *workflows.Promotion {
 	return &p
 }
 
-// revokedText explains why an artifact no longer counts where it was deployed, or returns "".
+// revokedText explains why an artifact no longer counts as succeeded in the
+// environment that it is promoted from, or returns "".
 func (x *step) revokedText(p *workflows.Promotion, artifact string) string {
 	for _, from := range x.stableEnvNames(p.Environments...) {
 		switch proof := x.s.Proofs[soakProofKey(from, artifact, p.Soak.D().Milliseconds())]; {
@@ -323,8 +324,8 @@ func soakProofKey(env, artifact string, soak int64) string {
 	return fmt.Sprintf("%s for %d", proofKey(env, artifact), soak)
 }
 
-// recordOwnProof stores a proof for an artifact that this run deployed to an
-// environment.
+// recordOwnProof records that an artifact succeeded in an environment because this
+// run deployed it there, so that a promotion need not ask the environment.
 func (x *step) recordOwnProof(env, artifact string) {
 	p := &record.Proof{Run: x.s.ID, Environment: env, Artifact: artifact, Proven: true, By: x.s.ID}
 	if s := x.trustedSource(artifact); s.Located {
@@ -342,7 +343,7 @@ func (x *step) handleProof(p *record.Proof) {
 		return
 	}
 	was := x.s.Proofs[key]
-	if !p.Proven && p.Until == was.Until && p.Revoked == was.Revoked && !x.isRechecking(key) { // the run already assumes this
+	if !p.Proven && p.Until == was.Until && p.Revoked == was.Revoked && !x.isRechecking(key) { // the response repeats what the run already knows, so store no record
 		x.replyWithoutRecord(events.StatusAlready, "", "")
 		return
 	}

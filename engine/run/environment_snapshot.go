@@ -17,7 +17,7 @@ func (x *step) environmentSnapshot(t *Task) *Place {
 	if e := x.effectUndoneBy(t); e != nil {
 		return e.Place
 	}
-	if t.Of != "" { // a sample
+	if t.Of != "" { // a metric sample uses the snapshot of its deployment
 		if owner := x.s.taskByPath(t.Of); owner != nil {
 			return x.environmentSnapshot(owner)
 		}

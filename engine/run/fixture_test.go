@@ -34,7 +34,7 @@ func loadCatalog(t testingT, files ...parse.File) *workflows.Catalog {
 	}
 	c := set.Catalog()
 	if w, proof := c.Workflows["w"], c.Workflows["w-proof"]; w != nil && proof != nil {
-		w.Spec.Invariants = proof.Spec.Invariants // w violates these, so validation would reject them
+		w.Spec.Invariants = proof.Spec.Invariants // add the invariants after loading, because validation would reject a workflow that violates them
 	}
 	return c
 }

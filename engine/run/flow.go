@@ -47,7 +47,7 @@ func (x *step) enterState(name string) {
 	x.s.Listen = listenedEventTypes(st)
 	kindOf(st).begin(x, st)
 	if x.s.Phase != phaseRunning {
-		return // a final state
+		return // a final state has no work to start
 	}
 	x.requestEnvironmentApproval()
 	x.evalNotifyRules()
@@ -278,7 +278,7 @@ func (x *step) handleTimer() {
 		x.s.WakeAt, fired = 0, true
 	}
 	if x.s.LookAt > 0 && x.s.LookAt <= x.now {
-		fired = true // reconcile reschedules it
+		fired = true // the rule check is due; reconcile performs it and schedules the next one
 	}
 	if x.s.Open != nil && x.handleApprovalDeadlines(x.s.Open) {
 		fired = true

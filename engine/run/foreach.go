@@ -114,7 +114,7 @@ func (x *step) forEachOutcome(st *workflows.State) (string, *events.TaskError, b
 		x.collectFinishedMembers(st)
 		stop := e.Error != nil && e.Failed >= max(f.StopAfterFailures, 1) || e.Error != nil && e.Members == nil
 		if !stop && !e.Asleep && x.beginMembers(st) {
-			continue // a member may have ended immediately
+			continue // collect again, because a member that just started may have ended immediately
 		}
 		if stop && f.FailFast && !isNeutralOutcome(e.Outcome, e.Error) {
 			x.cancelTasks()
@@ -205,7 +205,7 @@ const maxReportedFailures = 5
 func (x *step) recordMemberFailure(t *Task) {
 	e, err := x.s.Each, branchError(t.Member, t)
 	switch {
-	case e.Error != nil && t.Outcome == events.Cancelled && x.currentState().ForEach.FailFast: // canceled because of the first failure
+	case e.Error != nil && t.Outcome == events.Cancelled && x.currentState().ForEach.FailFast: // do not report a member that failFast canceled after the first failure
 	case e.Error == nil:
 		e.Outcome, e.Error = branchOutcome(t.Outcome), err
 	case e.Failed <= maxReportedFailures:

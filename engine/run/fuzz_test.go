@@ -122,7 +122,7 @@ func fuzzInput(w *runFixture, what, which byte) record.Input {
 		if n := len(w.state.Outbox); n > 0 {
 			return record.Input{Kind: record.InSendAnswer, Sent: &record.Sent{ID: w.state.Outbox[int(which)%n].Input.ID, Status: events.StatusRefused}}
 		}
-	case 13: // an incomplete input
+	case 13: // send an input whose payload is missing
 		kinds := []string{record.InStart, record.InAttemptStart, record.InAttemptFinish, record.InAttemptLost, record.InDecide, record.InCancel,
 			record.InGranted, record.InFreed, record.InSendAnswer, "", "nonsense"}
 		return record.Input{Kind: kinds[int(which)%len(kinds)], Attempt: &record.Attempt{}}

@@ -57,7 +57,7 @@ func (x *step) waitsForKey() bool {
 func (x *step) requestKey() {
 	k := x.s.Key
 	asked := false
-	for _, m := range x.s.Outbox { // only the last message counts
+	for _, m := range x.s.Outbox { // a request is pending only if it is the last message to the key
 		if m.To == record.Key {
 			asked = m.Input.Kind == record.InKeyRequest
 		}
@@ -71,7 +71,7 @@ func (x *step) requestKey() {
 func (x *step) handleKeyGranted(c *record.Claim) {
 	k := x.s.Key
 	switch {
-	case k != nil && c.Grant <= k.Taken: // already accepted, and possibly released since
+	case k != nil && c.Grant <= k.Taken: // ignore a duplicate grant; the run may have released the key since
 		x.replyWithoutRecord(events.StatusAlready, "", "")
 	case !x.waitsForKey() || c.Key != k.Key:
 		x.replyWithoutRecord(events.StatusRefused, events.CodeConflict, "the run is no longer waiting for this key")
@@ -87,7 +87,7 @@ func (x *step) handleKeyGranted(c *record.Claim) {
 // handleKeyDenied ends a run that was denied its concurrency key. No work has
 // started, so no finally tasks run.
 func (x *step) handleKeyDenied(c *record.Claim) {
-	if x.replyIfDuplicate(x.in.ID, "key") { // the run may have requested the key again since
+	if x.replyIfDuplicate(x.in.ID, "key") { // a duplicate denial must not end a run that has since requested the key again
 		return
 	}
 	if !x.waitsForKey() || c.Key != x.s.Key.Key || c.Asked != x.s.Key.Asked {

@@ -14,7 +14,7 @@ func (x *step) requestEnvironmentApproval() {
 	envs := x.envsNeedingApproval
 	x.envsNeedingApproval = nil
 	if x.awaitsEnvironmentStatus() || x.s.Open != nil && (x.s.Open.Again || x.s.Open.Step > 0) {
-		return // the blocked tasks try again once the responses have arrived
+		return // the blocked tasks try again once the pending status or approval has arrived
 	}
 	for _, env := range envs {
 		if a := x.approvalNeedingRevote(env); a != nil && x.s.Open == nil {
@@ -22,7 +22,7 @@ func (x *step) requestEnvironmentApproval() {
 			return
 		}
 	}
-	envs = slices.DeleteFunc(envs, func(env string) bool { return x.approvalNeedingRevote(env) != nil }) // these are reopened later
+	envs = slices.DeleteFunc(envs, func(env string) bool { return x.approvalNeedingRevote(env) != nil }) // environments that need a revote get their original approval reopened later
 	if a := x.s.Open; a != nil && a.Implicit {
 		if !slices.ContainsFunc(envs, func(e string) bool { return !slices.Contains(a.Envs, e) }) {
 			return
@@ -106,7 +106,7 @@ func (x *step) failTasksOfDeletedEnvironments() {
 // run already holds it.
 func (x *step) requestLock(t *Task) {
 	t.Before = ""
-	if d := x.s.Doors[t.Env]; d != nil && d.Rules { // runs in the lock queue are notified of all changes anyway
+	if d := x.s.Doors[t.Env]; d != nil && d.Rules { // drop the subscription, because runs in the lock queue are notified of all changes
 		delete(x.s.Doors, t.Env)
 	}
 	if x.isEnvironmentGone(t) {
@@ -119,7 +119,7 @@ func (x *step) requestLock(t *Task) {
 		return
 	}
 	asked := false
-	for _, m := range x.s.Outbox { // only the last message counts: a granted request may not have been answered yet
+	for _, m := range x.s.Outbox { // a request is pending only if no release follows it in the outbox
 		if m.To == record.Environment && m.ID == t.Env && (m.Input.Request != nil || m.Input.Release != nil) {
 			asked = m.Input.Kind == record.InEnvRequest
 		}
@@ -134,7 +134,7 @@ func (x *step) requestLock(t *Task) {
 // handleLockGranted accepts the lock of an environment. If no task still needs the
 // lock, it is returned immediately.
 func (x *step) handleLockGranted(g *record.Granted) {
-	if g.Grant <= x.s.Taken[g.Environment] { // already accepted, and possibly released since
+	if g.Grant <= x.s.Taken[g.Environment] { // ignore a duplicate grant; the run may have released the lock since
 		x.replyWithoutRecord(events.StatusAlready, "", "")
 		return
 	}
@@ -167,7 +167,7 @@ func (x *step) handleLockGranted(g *record.Granted) {
 	switch {
 	case undoing:
 	case !cleared:
-		x.releaseLock(g.Environment) // an entry check has failed since the run was queued; wait for it without the lock
+		x.releaseLock(g.Environment) // an entry check now fails, so wait for it to pass without holding the lock
 	case x.recheckPromotion(g):
 		cleared = false
 	}

@@ -83,8 +83,8 @@ func (x *step) restoreNamed(e *Effect, with map[string]any) {
 	}
 }
 
-// primaryArtifact returns the artifact that represents named in the undo of a
-// deployment.
+// primaryArtifact chooses which of the named artifacts to use as the single artifact
+// when a deployment is undone. It prefers a name that the deployment itself listed.
 func primaryArtifact(e *Effect, named map[string]string) string {
 	for _, name := range slices.Concat(sortedKeys(e.Named), sortedKeys(named)) {
 		if artifact, ok := named[name]; ok {
@@ -94,9 +94,10 @@ func primaryArtifact(e *Effect, named map[string]string) string {
 	return ""
 }
 
-// recordRestoredNamed records a live artifact to report when the lock is released,
-// after an undo under a later grant. It returns false if the deployment that
-// preceded the effect is still the right one to report.
+// recordRestoredNamed records which artifact to report as live when the lock is
+// released. It applies when a deployment is undone under a later lock grant than the
+// one that it was made under. It returns false if the caller should report the
+// deployment that preceded the effect instead.
 func (x *step) recordRestoredNamed(e *Effect) bool {
 	named := x.s.Tracked[e.Env].Named
 	live := func(d *record.Deployment) bool {

@@ -14,17 +14,17 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Note describes a pending notification, so that it can be rendered again from the
-// current state when it is sent.
+// Note is a pending notification. It holds enough information to render the message
+// again from the run's current state when it is sent.
 type Note struct {
 	Channel  string `json:"c"`
 	Template string `json:"tpl,omitempty"`
 	Reason   string `json:"why,omitempty"` // why the notification is sent again
-	Approval string `json:"of,omitempty"`  // key of the approval that it requests, or overrideReviewTopic; the notification is dropped when that closes
+	Approval string `json:"of,omitempty"`  // key of the approval that the notification requests, or overrideReviewTopic; the notification is dropped when that closes
 	MadeAt   int64  `json:"t"`
-	Unsure   int    `json:"unsure,omitempty"` // attempts that may or may not have delivered the message
-	Rule     int    `json:"rule,omitempty"`   // 1-based index of the notify rule that triggered it
-	End      bool   `json:"end,omitempty"`    // it reports the end of the run
+	Unsure   int    `json:"unsure,omitempty"` // number of attempts that may or may not have delivered the message
+	Rule     int    `json:"rule,omitempty"`   // 1-based index of the notify rule that triggered the notification
+	End      bool   `json:"end,omitempty"`    // the notification reports the end of the run
 	Until    int64  `json:"until,omitempty"`  // deferred until this time, the end of the channel's quiet hours
 	Urgent   bool   `json:"urgent,omitempty"` // ignores quiet hours
 	Text     string `json:"text,omitempty"`   // replaces the generated text
@@ -99,7 +99,7 @@ func (x *step) sendNotification(n *Note) {
 	if ch == nil || ch.Spec.URL == "" || x.coalesceNotification(n) {
 		return
 	}
-	if n.Reason != reason { // it replaces a notification with a more important reason
+	if n.Reason != reason { // n took over the reason of the notification that it replaced, so render it again
 		more, _ := x.renderNotification(n)
 		h.Text = more.Text
 	}
@@ -107,7 +107,7 @@ func (x *step) sendNotification(n *Note) {
 	t := &Task{Path: fmt.Sprintf("notify.%d", x.s.Notes), Kind: "notify", Pool: events.DefaultPool, Runs: events.RunsRepeatable,
 		Attempt: 1, Detached: true, With: record.Values{"channel": channel, "url": ch.Spec.URL, "title": x.s.Title, "text": h.Text}}
 	if x.s.Core > 0 {
-		t.Note, t.With["attempts"] = n, int64(1) // the engine retries instead of the worker, and for much longer
+		t.Note, t.With["attempts"] = n, int64(1) // the engine handles retries instead of the worker, and keeps trying for much longer
 		addMarkup(t.With, ch.Spec.Templates[template])
 	}
 	x.s.Tasks = append(x.s.Tasks, t)
@@ -257,10 +257,10 @@ func (x *step) coalesceNotification(n *Note) bool {
 			continue
 		}
 		if n.Reason == events.Reminder && o.Reason != "" {
-			n.Reason = o.Reason // the channel has not received the escalation yet
+			n.Reason = o.Reason // keep the earlier reason, such as an escalation, which the channel has not received yet
 		}
 		switch t.Status {
-		case taskBackoff: // it is rendered again before it is sent
+		case taskBackoff: // the pending notification is rendered again before its retry, so merge into it
 			t.Note = new(*o)
 			t.Note.Reason = n.Reason
 			return true
@@ -328,7 +328,7 @@ func (x *step) handleNotificationEnd(t *Task) {
 	if t.Note != nil {
 		x.s.Untold = slices.DeleteFunc(x.s.Untold, func(u Untold) bool { return u.Channel == channel })
 	}
-	if t.Outcome == events.Succeeded || t.Note != nil && t.Note.Once { // the sender of a one-shot notification follows the task itself
+	if t.Outcome == events.Succeeded || t.Note != nil && t.Note.Once { // the sender of a one-shot notification checks the task's result itself
 		return
 	}
 	x.emit(events.NotificationFailed, events.Happening{State: t.Path, Channel: channel, Error: t.Error})

@@ -27,7 +27,7 @@ func (x *step) handleNotifyRequest(t *record.Tell) {
 	case t.Text == "" && t.Reason == "" && x.alreadyNotified(t.Channel, t.Urgent):
 		x.replyWithoutRecord(events.StatusAlready, "", "")
 		return
-	case t.Urgent: // it replaces deferred notifications
+	case t.Urgent: // an urgent notification replaces the deferred ones on the same topic
 		x.s.Later = slices.DeleteFunc(x.s.Later, func(o *Note) bool { return o.Channel == n.Channel && o.Approval == n.Approval })
 	}
 	x.sendNotification(n)
@@ -59,9 +59,9 @@ func (x *step) deferNotification(n *Note) bool {
 		x.emit(events.NotificationCollected, events.Happening{State: x.s.At, Outcome: x.s.Outcome, Channel: n.Channel})
 		return true
 	}
-	if i := slices.IndexFunc(x.s.Later, n.isEquivalent); i >= 0 { // n replaces it
+	if i := slices.IndexFunc(x.s.Later, n.isEquivalent); i >= 0 { // n replaces an equivalent deferred notification
 		if n.Reason == events.Reminder {
-			n.Reason = x.s.Later[i].Reason // the first message has not been sent yet
+			n.Reason = x.s.Later[i].Reason // keep the original reason, because the first message has not been sent yet
 		}
 		x.s.Later = slices.Delete(x.s.Later, i, i+1)
 	}

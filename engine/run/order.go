@@ -17,8 +17,8 @@ func SameSlot(a, b record.Artifact) bool {
 	return a.Source.Repository == "" || b.Source.Repository == "" || SameRepository(a.Source.Repository, b.Source.Repository)
 }
 
-// AncestorPrefix returns a commit as events.CommitAncestry.Ancestors lists it, or
-// "" if its name is too short.
+// AncestorPrefix abbreviates a commit hash to the form used in
+// events.CommitAncestry.Ancestors. It returns "" if the hash is too short.
 func AncestorPrefix(commit string) string {
 	if len(commit) < events.AncestorDigits {
 		return ""
@@ -37,8 +37,9 @@ func HasAncestor(ancestors, commit string) bool {
 	return false
 }
 
-// OrderCommits orders the commit of a candidate against a live one. order is "" for
-// the same commit. commits is the distance between them, or 0 if that is unknown.
+// OrderCommits reports whether a candidate's commit is older or newer than the live
+// commit. order is "" if they are the same. commits is the distance between them, or
+// 0 if that is unknown.
 func OrderCommits(c record.Candidate, live record.LiveArtifact) (order string, commits int) {
 	own, other := c.Source.Commit, live.Source.Commit
 	depth := cmp.Or(c.Ancestry.Depth, c.Depth)
@@ -54,7 +55,7 @@ func OrderCommits(c record.Candidate, live record.LiveArtifact) (order string, c
 		return record.OrderOlder, c.Ancestry.Behind[other]
 	case c.Ancestry.Ahead[other] > 0:
 		return record.OrderNewer, c.Ancestry.Ahead[other]
-	case HasAncestor(live.Ancestors, own) && (!counted || distance > 0): // the depths rule out most prefix collisions
+	case HasAncestor(live.Ancestors, own) && (!counted || distance > 0): // ancestors are abbreviated, so compare depths too to rule out most hash prefix collisions
 		return record.OrderOlder, distance
 	case HasAncestor(c.Ancestry.Ancestors, other) && (!counted || distance < 0):
 		return record.OrderNewer, -distance

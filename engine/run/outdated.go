@@ -74,7 +74,7 @@ func (x *step) watchVersions() {
 		outdated := false
 		for _, c := range x.candidatesOf(w) {
 			if c.Ref != "" && (c.Source.Commit != "" || c.ByEvent || c.Reverts != "") {
-				c.Ancestry.Ancestors, c.Ancestry.Ahead = "", nil // only needed to prove that it is newer
+				c.Ancestry.Ancestors, c.Ancestry.Ahead = "", nil // omit the ancestors, which are needed only to prove that a candidate is newer
 				byEnv[w.env] = append(byEnv[w.env], c)
 			}
 			for _, v := range x.s.Orders[w.env].Verdicts {
@@ -86,7 +86,7 @@ func (x *step) watchVersions() {
 		complete = complete && outdated
 	}
 	if complete && len(remaining) > 0 && !x.isPaused() {
-		restore() // finally tasks may call deployed()
+		restore() // allow new reads again, because finally tasks may call deployed()
 		x.supersedeRun(x.skipOutdated(x.s.At, firstEnv, first))
 		return
 	}
@@ -184,11 +184,11 @@ func (x *step) orderWarnings() (warnings []string) {
 		}
 	}
 	for _, env := range sortedKeys(x.s.Orders) {
-		if order := x.s.Orders[env]; !x.s.Done() || order.Watching == "" { // after the end, only what was deployed counts
+		if order := x.s.Orders[env]; !x.s.Done() || order.Watching == "" { // once the run has ended, warn only about versions that it actually deployed
 			add(env, order.Verdicts)
 		}
 	}
-	if len(x.s.Orders) == 0 && len(x.s.Ancestry) > 0 && x.s.Open != nil && x.s.Open.Step == 0 { // the approval has just opened
+	if len(x.s.Orders) == 0 && len(x.s.Ancestry) > 0 && x.s.Open != nil && x.s.Open.Step == 0 { // the approval has just opened, so no environment has reported yet
 		defer x.withoutNewReads()()
 		remaining, _ := x.remainingDeployments()
 		for _, w := range remaining {

@@ -87,7 +87,7 @@ func (x *step) pickWinningBranch(st *workflows.State) {
 	if x.s.Winner != "" {
 		return
 	}
-	var first *Task // several may have ended while the run was paused
+	var first *Task // several branches may have ended while the run was paused
 	for _, b := range st.Branches() {
 		t := x.s.taskByPath(st.Name + "." + b.Name)
 		if t == nil || t.Status != taskDone || !isDecisiveOutcome(st, t.Outcome) || isNeutralOutcome(t.Outcome, t.Error) {
@@ -129,7 +129,7 @@ func (x *step) evalGate(st *workflows.State) *events.TaskError {
 	if len(st.Gate) == 0 {
 		return nil
 	}
-	extra, _ := x.s.Values[st.Name].(map[string]any) // branches by their bare names
+	extra, _ := x.s.Values[st.Name].(map[string]any) // let gate conditions refer to branches without the state name
 	var failed, failures, warnings []string
 	code := events.CodeGate
 	for i, r := range st.Gate {

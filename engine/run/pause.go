@@ -46,7 +46,7 @@ func (x *step) resumeRun(p *events.PauseRun) {
 		case t.Status != taskAwaitingEnv || t.Of != "":
 		case t.Resumes != "" && !x.s.Anew[t.Env]:
 			x.requestLock(t)
-		default: // any grant that arrived during the pause was rejected
+		default: // start over, because any lock granted during the pause was declined
 			x.enterEnvironment(t)
 		}
 	}

@@ -8,7 +8,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// handlePreemption records that a rollback waits for a lock that the run holds.
+// handlePreemption records that a rollback is waiting for an environment lock that
+// this run holds.
 func (x *step) handlePreemption(p *record.Preemption) {
 	switch {
 	case x.s.Done() || x.s.Grants[p.Environment] != p.Grant:
@@ -20,8 +21,9 @@ func (x *step) handlePreemption(p *record.Preemption) {
 	}
 }
 
-// yieldToRollbacks cancels the canaries that rollbacks wait for. It never interrupts
-// a task that must run once, and leaves a canary alone if its state is unknown.
+// yieldToRollbacks cancels this run's canary deployments in the environments that a
+// rollback is waiting for. It never interrupts a run-once task, and does not cancel
+// a canary whose state is unknown.
 func (x *step) yieldToRollbacks() {
 	for _, env := range sortedKeys(x.s.Preempted) {
 		i := slices.IndexFunc(x.s.Effects, func(e *Effect) bool { return e.Env == env && x.isUnfinished(e) })

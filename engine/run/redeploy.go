@@ -32,7 +32,7 @@ func (d Definitions) forRedeploy(r *record.Redeploy) Definitions {
 	}
 	w := &workflows.Workflow{Metadata: d.Workflow.Metadata, Origin: d.Workflow.Origin, Reads: d.Workflow.Reads}
 	w.Spec = workflows.WorkflowSpec{Inputs: d.Workflow.Spec.Inputs, States: map[string]*workflows.State{}}
-	for _, rule := range d.Workflow.Spec.Notify { // a template would announce a release
+	for _, rule := range d.Workflow.Spec.Notify { // drop the rule's template, whose text would announce a release
 		w.Spec.Notify = append(w.Spec.Notify, &workflows.NotifyRule{When: rule.When, Channel: rule.Channel})
 	}
 	names, next := redeployStates(r), &w.Spec.Initial
@@ -115,8 +115,9 @@ func isReevaluated(w *workflows.Workflow, name string, d *workflows.Data) bool {
 	return name != "artifact" && name != "strategy" && slices.ContainsFunc(d.Refs(), func(ref []string) bool { return ref[0] == "env" || readsSecret(w, ref) })
 }
 
-// guardApproval returns an approval that guarded the original deployment, limited to
-// one environment. If its definition is not available, only an administrator can give it.
+// guardApproval returns the definition of an approval that the original deployment
+// required, limited to one environment. If the original definition is not available,
+// only an administrator can approve.
 func (d Definitions) guardApproval(g record.Guard, env string) *workflows.Approval {
 	w := d.Workflow
 	if g.Workflow != w.Metadata.Name {
@@ -187,8 +188,9 @@ func (x *step) expeditingRoles(roles []string) (expediting []string) {
 	return expediting
 }
 
-// checkExpedited returns an error if the requester of an expedited rollback has lost
-// that right while it waited. Like a vote, it does not outlive the role.
+// checkExpedited returns an error if the requester of an expedited rollback lost the
+// required role while the rollback was waiting. As with a vote, the permission ends
+// when the role does.
 func (x *step) checkExpedited() *events.TaskError {
 	r, who := x.s.Redeploy, x.s.RequestedBy
 	held := append(slices.Clip(x.d.Now.RolesOf(who, x.s.Groups[who]...)), workflows.AdministratorR)

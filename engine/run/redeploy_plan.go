@@ -15,8 +15,8 @@ import (
 
 // Original is a deployment as the records of its run describe it.
 type Original struct {
-	Task    *events.Task // its deploy task
-	State   *State       // the state of its run when that task was published
+	Task    *events.Task // the task that performed the deployment
+	State   *State       // the run's state when the task was published
 	Parents []*State     // the states of the run's parents at that time, nearest first
 }
 
@@ -83,10 +83,10 @@ func mergeMissing(m, from map[string][]string) map[string][]string {
 	return m
 }
 
-// findGuards sets the guards of r: the approval states of the run and its parents that
-// were given for this environment or for none in particular. If nothing was approved
-// for it, the last approval that the run passed guards it. It returns the given
-// approvals under the names of the derived states.
+// findGuards sets r.Guards to the approvals that a rollback must repeat: those that
+// the original run and its parents received for this environment or for no specific
+// environment. If there are none, it uses the last approval that the run passed. It
+// returns the original approvals, keyed by the state names of the derived workflow.
 func findGuards(d Definitions, o Original, r *record.Redeploy) (given []*Approval) {
 	type owned struct {
 		*Approval
@@ -101,7 +101,7 @@ func findGuards(d Definitions, o Original, r *record.Redeploy) (given []*Approva
 				given = append(given, a)
 			case a.Implicit:
 			case len(a.Envs) == 0 || slices.Contains(a.Envs, r.Environment):
-				guards = slices.DeleteFunc(guards, func(g owned) bool { return g.owner == s && g.State == a.State }) // an earlier visit
+				guards = slices.DeleteFunc(guards, func(g owned) bool { return g.owner == s && g.State == a.State }) // keep only the latest visit of each approval state
 				guards = append(guards, owned{a, s})
 			default:
 				others = []owned{{a, s}}

@@ -129,7 +129,8 @@ func (p *differentialTest) grantAllLocks() {
 	}
 }
 
-// applyFlagShare simulates a flag placement.
+// applyFlagShare simulates how a flag in one environment handles a change of its
+// rollout percentage.
 func (p *differentialTest) applyFlagShare(place string, s *record.FlagShare) {
 	there := record.Deployment{Run: s.Run, Artifact: "f", Share: s.Share}
 	if s.Undo {
@@ -140,8 +141,8 @@ func (p *differentialTest) applyFlagShare(place string, s *record.FlagShare) {
 	}
 }
 
-// flagOffReason returns the reason that a flag placement reports while the flag is
-// off.
+// flagOffReason returns the reason that the simulated flag reports while it is
+// turned off.
 func (p *differentialTest) flagOffReason(flag bool) string {
 	if p.off && flag {
 		return "it was switched off by ana"

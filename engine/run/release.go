@@ -61,8 +61,9 @@ func (x *step) handleFlagResponse(sent *record.Sent) {
 // a few users before it is turned on again. The release then waits until the flag is
 // on.
 
-// recordFlagSwitch records who turned off the flag being released or, if off is "",
-// that it is on again. It reports whether that is a change.
+// recordFlagSwitch records that the flag being released was turned off or on, and
+// reports whether its status changed. off says who turned the flag off and why, and
+// is empty if the flag is on.
 func (x *step) recordFlagSwitch(place, path, off string) bool {
 	h := events.Happening{State: path, Environment: place, Reason: off}
 	switch {
@@ -165,8 +166,8 @@ func (x *step) releaseProgressText(t *Task) string {
 	return ""
 }
 
-// flagAudienceText describes how many users get a flag that is released to share
-// percent.
+// flagAudienceText describes how many users get a flag in an environment. share is
+// the rollout percentage.
 func (x *step) flagAudienceText(place string, share int) string {
 	flag, in, _ := workflows.CutFlagPlace(x.d.Now.Called(place))
 	if x.d.Now.Environment(place) == nil {

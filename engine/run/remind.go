@@ -45,7 +45,7 @@ func (x *step) handleApprovalDeadlines(a *Approval) bool {
 		return due
 	}
 	escalates := past(a.EscalateAt)
-	if escalates && a.Unasked { // no approver has been asked yet, so none can be late
+	if escalates && a.Unasked { // do not escalate, because no approver has been asked yet
 		a.EscalateAt, escalates, due = x.now+ruleProbeHorizon.Milliseconds(), false, true
 	}
 	if escalates {
@@ -55,7 +55,7 @@ func (x *step) handleApprovalDeadlines(a *Approval) bool {
 	if past(a.RemindAt) {
 		due = true
 		x.emitReminder(a)
-		if !escalates && !a.Unasked { // an escalation has just notified the channels
+		if !escalates && !a.Unasked { // send a reminder only if approvers were asked and no escalation has just notified them
 			x.resendNotifications(events.Reminder)
 		}
 	}

@@ -8,15 +8,15 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// An environment owns the history of its deployments. The run that holds its lock
-// reports to it.
+// Each environment stores its own deployment history. The run that holds the
+// environment's lock sends it reports about its deployments and tasks.
 
 // Tracking is what a run keeps about an environment while it holds the lock. A
 // step replaces it and never changes its maps or slices.
 type Tracking struct {
 	Named    map[string]string   `json:"named,omitempty"`    // the live named artifacts
-	Verdicts []record.Verdict    `json:"verdicts,omitempty"` // for the deployments that were upcoming when the lock was granted
-	Checks   record.Verification `json:"checks,omitzero"`    // sent when the lock is released
+	Verdicts []record.Verdict    `json:"verdicts,omitempty"` // version comparisons for the deployments that were upcoming when the lock was granted
+	Checks   record.Verification `json:"checks,omitzero"`    // results of the states that checked the deployment, sent when the lock is released
 }
 
 func (x *step) startTracking(g *record.Granted) {
@@ -46,7 +46,8 @@ func (x *step) verdictOn(env string, a record.Artifact) record.Verdict {
 	return record.Verdict{}
 }
 
-// isTracking reports whether the run holds a lock under which it reports its work.
+// isTracking reports whether the run holds an environment's lock and reports its
+// work to that environment.
 func (x *step) isTracking(env string) bool {
 	_, ok := x.s.Tracked[env]
 	return ok
@@ -112,16 +113,17 @@ func (x *step) deploymentEntry(t *Task, status string) *record.DeploymentEntry {
 		if r.Current != "" {
 			d.Replaces = []string{r.Current}
 		}
-	case x.s.RolledBackBy != "" && x.deployedBefore(t, e): // a retry restores it; the environment finds its origin
+	case x.s.RolledBackBy != "" && x.deployedBefore(t, e): // a retry that restores an older version is a rollback; the environment finds the original deployment
 		d.Kind = events.KindRollback
 	}
 	return d
 }
 
-// Every record of an environment repeats its recent entries, so they must stay small.
+// Size limits for history entries. They must stay small, because every record of an
+// environment repeats its recent entries.
 const (
 	maxChangePeople = 20
-	maxChangeTitle  = 200 // bytes
+	maxChangeTitle  = 200 // in bytes
 )
 
 // deployedChange returns the title, authors and approvers for a history entry. It
@@ -166,8 +168,9 @@ func (x *step) reportStarted(t *Task) {
 	}
 }
 
-// reportResult reports the first attempt of an unfinished deployment that has
-// served traffic, and a task that its worker has undone.
+// reportResult tells the environment about an attempt's result in two cases: an
+// unfinished deployment has served traffic for the first time, or a worker has
+// undone its own task.
 func (x *step) reportResult(t *Task, r events.Result) {
 	if !x.isTracking(t.Env) || t.Of != "" {
 		return
@@ -210,7 +213,7 @@ func (x *step) reportLive(t *Task, artifact, url string) {
 		x.setLiveNamed(t.Env, x.namedAfterDeploy(t))
 	case artifact != "":
 		d.Artifacts = []record.Artifact{x.artifactOf("", artifact)}
-		if d.Kind == events.KindStop { // the worker could not stop it
+		if d.Kind == events.KindStop { // an artifact is still running, so the stop failed
 			d.Status, d.LiveAt, d.ServedAt, d.EndedAt = events.DeploymentFailed, 0, 0, x.now
 		}
 	}

@@ -134,9 +134,10 @@ func (x *step) unpassedGuardReason(name string) string {
 	return fmt.Sprintf("every path to %s goes through one of the approvals %s, and none was given for the current content; retry from an earlier state", name, joinWords(names))
 }
 
-// gateAllowsRetry reports whether a gate allows a retry from the state to. It does
-// if it passed when last evaluated and no state before it has run again, or if the
-// run has reached that state since.
+// gateAllowsRetry reports whether a run may be retried from the state to without
+// passing a gate again. That is allowed if the gate passed when it was last
+// evaluated and no state before the gate has run again, or if the run has reached
+// the state to since.
 func (x *step) gateAllowsRetry(gate, to string) bool {
 	since, anew := false, false
 	for _, p := range slices.Backward(x.s.Path) {
@@ -168,7 +169,7 @@ func (x *step) unpassedGuards(name string) []string {
 	if len(missing) == 0 || canReach(w, starts, name, missing) {
 		return nil
 	}
-	var first []string // those that lead to the state and can be reached without passing another one
+	var first []string // the guards that lead to the state and are reachable without passing another guard
 	for _, approval := range sortedKeys(missing) {
 		others := maps.Clone(missing)
 		delete(others, approval)
@@ -217,8 +218,8 @@ func (x *step) lastNonFinalState() string {
 	return ""
 }
 
-// missingOutputs returns the states that must precede a state and whose outputs it
-// reads, but whose outputs the run does not have.
+// missingOutputs returns the states whose outputs the named state reads but the run
+// does not have. It considers only states that must run before the named one.
 func (x *step) missingOutputs(name string) []string {
 	var missing []string
 	for _, read := range referencedNames(x.d.Workflow.Spec.States[name]) {

@@ -32,7 +32,7 @@ func (x *step) beginResume(path string, b *workflows.Body, member string) *Task 
 	t.Member = cmp.Or(e.Member, member)
 	if steps := x.rolloutSteps(t); len(steps) > 0 {
 		t.Roll = &Roll{Step: e.Step}
-		if s := steps[min(e.Step, len(steps)-1)]; !s.Shifts() && s.Approval == nil { // an approval step is repeated too
+		if s := steps[min(e.Step, len(steps)-1)]; !s.Shifts() && s.Approval == nil { // skip a pause or analysis step, but repeat a weight or approval step
 			t.Roll.Step++
 		}
 	}
@@ -41,7 +41,7 @@ func (x *step) beginResume(path string, b *workflows.Body, member string) *Task 
 		x.requestEnvironmentApproval()
 		return t
 	}
-	x.requestLock(t) // it passed the entry checks when it started, and has kept the lock
+	x.requestLock(t) // the deployment already passed the entry checks and has kept the lock
 	return t
 }
 
@@ -66,7 +66,8 @@ func (x *step) resumedActivity(t *Task, own *workflows.Body) workflows.Activity 
 // definitionPath returns the path at which a task's work is defined.
 func (t *Task) definitionPath() string { return cmp.Or(t.Resumes, t.Path) }
 
-// partNumber distinguishes a task's attempts from others at the same path.
+// partNumber returns a number that distinguishes the IDs of a task's attempts from
+// those of other attempts at the same path.
 func (t *Task) partNumber() int {
 	if t.Roll != nil {
 		return t.Roll.Step + 1
@@ -266,7 +267,7 @@ func (x *step) handleWeightStepEnd(t *Task, r events.Result, canceled bool) bool
 	last := t.Roll.Step+1 >= len(x.rolloutSteps(t))
 	e := x.effectOf(t)
 	switch {
-	case t.Roll.Verdict != "": // its metrics have aborted it
+	case t.Roll.Verdict != "": // a metric analysis has already aborted the rollout
 		x.abortRollout(t, t.Roll.Outcome, t.Error)
 	case r.Outcome == events.Succeeded && canceled && !last:
 		x.endTask(t, events.Cancelled, nil, &events.TaskError{Code: "cancelled", Message: "the run was canceled"})
@@ -401,7 +402,7 @@ func (x *step) stepApprovalSpec(a *Approval) *workflows.Approval {
 	if b := x.bodyAt(a.Of); b != nil && b.Rollout() != nil && a.Step <= len(b.Rollout().Steps) {
 		return b.Rollout().Steps[a.Step-1].Approval
 	}
-	return nil // unreachable unless the definition is not the pinned one
+	return nil // unreachable as long as the run uses the definition that it started with
 }
 
 // rolloutAwaitingApproval returns the rollout that is in an approval step, or nil.

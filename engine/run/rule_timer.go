@@ -7,11 +7,11 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// A rule can start to pass without any input to the run: when the definitions
-// change, or when it reads now and time passes. The engine signals the first case
-// with a timer input. For the second, the run sets its own deadline: it evaluates
-// each minute of the next hour, and wakes at the first one at which anything
-// changes, or else after the hour.
+// A rule can start to pass without any input to the run, either because the
+// definitions change or because the rule reads the current time. The engine signals
+// changed definitions with a timer input. For time-dependent rules, the run sets its
+// own deadline: it evaluates the rules for each minute of the next hour, and wakes
+// at the first minute at which the result changes, or else after the hour.
 
 const (
 	ruleProbeInterval = time.Minute

@@ -38,7 +38,7 @@ func (x *step) scopeLookup(extra map[string]any) func(string) (any, bool) {
 			}
 			return visits, true
 		}
-		if v, ok := x.s.Values[name]; ok && x.s.Redeploy != nil { // inherited
+		if v, ok := x.s.Values[name]; ok && x.s.Redeploy != nil { // a rollback or restart inherits outputs from the original run
 			return v, true
 		}
 		if x.d.Workflow.Spec.States[name] == nil && (x.d.original == nil || x.d.original.Spec.States[name] == nil) {

@@ -340,7 +340,7 @@ func (s *sim) resendOldInput() {
 	tr := g.fixture.applyInput(g.in)
 	switch {
 	case !tr.Record:
-	case g.in.Kind == record.InAttemptStart && tr.Answer.Status == events.StatusApplied: // it came too early the first time
+	case g.in.Kind == record.InAttemptStart && tr.Answer.Status == events.StatusApplied: // the first start request came too early, so the repeat may be granted
 	case g.in.Kind == record.InAttemptFinish: // the worker did not hold the attempt then, or the result is too old to be recognized
 	case g.in.Kind == record.InSignal && !g.recorded: // the run was not listening the first time
 	default:
@@ -508,7 +508,7 @@ func (s *sim) checkApprovalValid(w *runFixture, q *approvalModel) {
 		}
 	}
 	authors := []string{"ana"}
-	var need []string // one role per seat
+	var need []string // the roles that the quorum requires, one entry per approval
 	excluded := map[string]bool{}
 	switch q.state {
 	case "approve":

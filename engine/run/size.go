@@ -68,7 +68,7 @@ func (x *step) isRecordFull(active int) bool {
 func jsonSize(v any) int {
 	p, err := json.Marshal(v)
 	if err != nil {
-		return 0 // the value cannot be stored either, which is reported elsewhere
+		return 0 // a value that cannot be encoded cannot be stored either, which is reported elsewhere
 	}
 	return len(p)
 }

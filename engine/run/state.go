@@ -33,7 +33,7 @@ type State struct {
 	RequestedBy string                   `json:"by"`
 	Cause       *events.Cause            `json:"cause,omitempty"`
 	Authors     []string                 `json:"authors,omitempty"`
-	AuthorsSet  bool                     `json:"authorsSet,omitempty"` // false until the authors of the change have been reported
+	AuthorsSet  bool                     `json:"authorsSet,omitempty"` // whether the authors of the change have been reported
 	AuthorsOf   string                   `json:"authorsOf,omitempty"`  // how the authors were determined, if that needs explaining
 	Unsaid      map[string]string        `json:"unsaid,omitempty"`     // by task path: why the build could not determine its authors
 	People      map[string][]string      `json:"people,omitempty"`     // identities of the users involved in the run, by the user name that they had
@@ -43,7 +43,7 @@ type State struct {
 	Source      record.Source            `json:"source,omitzero"`      // the source that was built, as reported by the build
 	Ran         map[string]record.Source `json:"ran,omitempty"`        // by environment: the source that was live when the run started
 
-	RolledBackBy string                     `json:"rolledBackBy,omitempty"` // the user whose retry restores an older version; counts as the starter from then on
+	RolledBackBy string                     `json:"rolledBackBy,omitempty"` // the user whose retry restores an older version; counts as the run's requester from then on
 	Back         string                     `json:"back,omitempty"`         // text that describes the newer deployments that a retry would replace
 	Beside       map[string][]record.Source `json:"beside,omitempty"`       // by environment: live sources from other repositories, in addition to Ran
 	Built        map[string]record.Source   `json:"built,omitempty"`        // source by artifact digest; before core version 7, only those that differ from Source
@@ -76,7 +76,7 @@ type State struct {
 	Held     *Held                         `json:"held,omitempty"`    // set if a transition or rule could not be evaluated
 	Message  string                        `json:"message,omitempty"` // one-line message of the final state
 	Cancel   *Cancelled                    `json:"cancel,omitempty"`
-	Paused   *Cancelled                    `json:"paused,omitempty"`   // who paused the run
+	Paused   *Cancelled                    `json:"paused,omitempty"`   // who paused the run, when and why; nil if it is not paused
 	Key      *Key                          `json:"key,omitempty"`      // the concurrency key
 	Parent   *record.Parent                `json:"parent,omitempty"`   // the parent run, which waits for this one
 	Outputs  record.Values                 `json:"outputs,omitempty"`  // outputs of the run, set on success
@@ -88,9 +88,9 @@ type State struct {
 	Over     *Over                         `json:"over,omitempty"`     // result of a finished state that the paused run has not left yet
 	Winner   string                        `json:"winner,omitempty"`   // the deciding branch of a parallel state with join any or race
 	Listen   []string                      `json:"listen,omitempty"`   // event types that the run listens for; a trailing * matches any suffix
-	Doors    map[string]*Door              `json:"doors,omitempty"`    // by environment that the run wants to enter: whether it is open
+	Doors    map[string]*Door              `json:"doors,omitempty"`    // last reported status of each environment that the run wants to enter
 	Heard    map[string]int64              `json:"heard,omitempty"`    // by environment: sequence number of its latest status report
-	Off      map[string]string             `json:"off,omitempty"`      // by flag placement that the run releases to: who turned the flag off, and why
+	Off      map[string]string             `json:"off,omitempty"`      // by flag and environment that the run releases to: who turned the flag off, and why
 	Glass    map[string]*Cancelled         `json:"glass,omitempty"`    // by environment: the active emergency override and who used it
 	Broken   []*Glass                      `json:"broken,omitempty"`   // all emergency overrides ever used for this run, with their reviews
 	Anew     map[string]bool               `json:"anew,omitempty"`     // environments that stayed locked when the run ended; a retry must pass their entry checks again
@@ -110,22 +110,22 @@ type State struct {
 	Core     int                           `json:"core,omitempty"`     // core version that the run started with; 0 before version 5
 	Slim     bool                          `json:"slim,omitempty"`     // whether large outputs that the workflow does not read are pruned from later records
 	Quotes   bool                          `json:"quotes,omitempty"`   // whether notifications quote the lines that come from inputs
-	Whole    map[string]int64              `json:"whole,omitempty"`    // by state with pruned outputs: the record that holds all of them
+	Whole    map[string]int64              `json:"whole,omitempty"`    // by state whose outputs were pruned: version of the record that holds the full outputs
 
 	RemindedAt int64 `json:"remindedAt,omitempty"` // when the last reminder to review an emergency override was sent
 
 	Redeploy     *record.Redeploy                 `json:"redeploy,omitempty"`     // set for a rollback or restart
 	KeptVotes    []*Approval                      `json:"keptVotes,omitempty"`    // for a restart: the approvals of the live deployment, until they are used
-	EventAt      int64                            `json:"eventAt,omitempty"`      // the sender's time of the event that started the run
+	EventAt      int64                            `json:"eventAt,omitempty"`      // the timestamp that the sender gave the event that started the run
 	Retried      bool                             `json:"retried,omitempty"`      // a user retried the run or a parent, so its deployments are never outdated
-	Ancestry     map[string]events.CommitAncestry `json:"ancestry,omitempty"`     // by commit
-	LabelCommits map[string]string                `json:"labelCommits,omitempty"` // by digest; see record.Artifact.LabelCommit
-	Reads        map[string]record.Values         `json:"reads,omitempty"`        // the values of deployed(), by name
-	Orders       map[string]Order                 `json:"orders,omitempty"`       // by environment
-	Tracked      map[string]Tracking              `json:"tracked,omitempty"`      // by environment whose lock the run holds
-	Rechecks     map[string][]string              `json:"rechecks,omitempty"`     // by environment: keys of the proofs that were requested again with its lock
+	Ancestry     map[string]events.CommitAncestry `json:"ancestry,omitempty"`     // ancestry of the built commits, by commit
+	LabelCommits map[string]string                `json:"labelCommits,omitempty"` // by image digest: the unverified commit in the image's label; see record.Artifact.LabelCommit
+	Reads        map[string]record.Values         `json:"reads,omitempty"`        // the pinned results of deployed(), by environment name
+	Orders       map[string]Order                 `json:"orders,omitempty"`       // by environment: how the run's deployments compare with the live version
+	Tracked      map[string]Tracking              `json:"tracked,omitempty"`      // data kept for each environment whose lock the run holds
+	Rechecks     map[string][]string              `json:"rechecks,omitempty"`     // by environment: keys of the promotion checks that were repeated when its lock was granted
 	FailedChecks map[string][]string              `json:"failedChecks,omitempty"` // by environment: states that did not succeed after a deployment there
-	Preempted    map[string]*record.Preemption    `json:"preempted,omitempty"`    // by environment: the rollback that waits for it
+	Preempted    map[string]*record.Preemption    `json:"preempted,omitempty"`    // by environment: the rollback that is waiting for this run's lock
 }
 
 // Visited is one visit to a state.
@@ -195,12 +195,12 @@ type Task struct {
 	Part     int               `json:"part,omitempty"`    // for an undo or sample: its sequence number in the run
 	Resumes  string            `json:"resumes,omitempty"` // path of the unfinished deployment that this one resumes
 	Stops    int               `json:"stops,omitempty"`   // attempts that ended because their worker was stopped; they do not count toward the limit
-	Lines    []int             `json:"lines,omitempty"`   // by failed attempt: the 1-based retryOn entry that matched, or 0 for retry
+	Lines    []int             `json:"lines,omitempty"`   // for each failed attempt: the 1-based retryOn entry that matched, or 0 if the retry policy applied
 	Note     *Note             `json:"note,omitempty"`    // the notification that the task delivers
 	Place    *Place            `json:"place,omitempty"`   // environment snapshot from the first attempt; moves to the task's effect if it has one
 
 	Named    map[string]string `json:"named,omitempty"`    // the named artifacts that the task deploys; never modified in place
-	Target   string            `json:"target,omitempty"`   // for a deployment: see TargetFingerprint
+	Target   string            `json:"target,omitempty"`   // for a deployment: fingerprint of the environment's target; see TargetFingerprint
 	Reported bool              `json:"reported,omitempty"` // the start was reported to the environment
 	Served   bool              `json:"served,omitempty"`   // the environment was told that the deployment has served traffic
 }
@@ -229,7 +229,7 @@ type Each struct {
 	WaveEnd    int               `json:"waveEnd"`           // index after the last member of the current wave
 	Skipped    map[string]string `json:"skipped,omitempty"` // by member: why it was skipped
 	Failed     int               `json:"failed,omitempty"`
-	Asleep     bool              `json:"asleep,omitempty"`     // waiting between two waves
+	Asleep     bool              `json:"asleep,omitempty"`     // the state is waiting between two waves
 	Error      *events.TaskError `json:"e,omitempty"`          // errors of the first failed members, or why there are no members
 	Outcome    string            `json:"o,omitempty"`          // outcome of the first failed member
 	Outdated   int               `json:"outdated,omitempty"`   // how many members were skipped as outdated
@@ -249,17 +249,17 @@ type Effect struct {
 	Deploys  bool               `json:"deploys,omitempty"`
 	Grant    int64              `json:"grant,omitempty"`    // grant number of the environment's lock when the work started
 	Artifact string             `json:"artifact,omitempty"` // the deployed artifact
-	Previous string             `json:"previous,omitempty"` // the artifact that it replaced
+	Previous string             `json:"previous,omitempty"` // the artifact that the deployment replaced
 	Before   *record.Deployment `json:"before,omitempty"`   // the environment's record of the replaced deployment
 	Step     int                `json:"step,omitempty"`     // index of the rollout step reached
 	Weight   int                `json:"weight,omitempty"`   // current percentage of the traffic
-	Beside   bool               `json:"beside,omitempty"`   // running alongside the old version, without traffic
+	Beside   bool               `json:"beside,omitempty"`   // the new version runs alongside the old one, without traffic
 	Outputs  record.Values      `json:"outputs,omitempty"`
-	Undo     int                `json:"undo,omitempty"`  // Part of the task that undoes the effect
+	Undo     int                `json:"undo,omitempty"`  // Task.Part of the task that undoes the effect
 	Stuck    bool               `json:"stuck,omitempty"` // the undo failed
 	Place    *Place             `json:"place,omitempty"` // snapshot of the environment
 
-	Named         map[string]string `json:"named,omitempty"`         // the named artifacts that it deploys
+	Named         map[string]string `json:"named,omitempty"`         // the named artifacts that the effect deploys
 	PreviousNamed map[string]string `json:"previousNamed,omitempty"` // all named artifacts that were live before
 }
 
@@ -287,10 +287,10 @@ type Over struct {
 // Door is an environment's last reported status: whether it is open to deployments.
 type Door struct {
 	Asked   bool           `json:"asked,omitempty"` // the status was requested, and the response is pending
-	Rules   bool           `json:"rules,omitempty"` // status unknown: rules block the run, which only subscribes to definition changes
+	Rules   bool           `json:"rules,omitempty"` // the status is unknown: rules block the run, which has subscribed only to definition changes
 	Open    bool           `json:"open,omitempty"`
 	Reason  string         `json:"why,omitempty"`
-	Closure events.Closure `json:"closure,omitzero"` // why it is closed; older records have only Reason
+	Closure events.Closure `json:"closure,omitzero"` // why the environment is closed; older records have only Reason
 	Until   int64          `json:"until,omitempty"`
 	AtEnd   string         `json:"atEnd,omitempty"` // what happens to a deployment in progress when the window closes: hold or undo
 }
@@ -317,7 +317,7 @@ type Roll struct {
 	Late    bool               `json:"late,omitempty"`    // the analysis period is over, but a sample is still pending
 	Verdict string             `json:"verdict,omitempty"` // why the rollout was aborted
 	Outcome string             `json:"o,omitempty"`       // the outcome to end with once the rollback completes
-	Watch   *Watch             `json:"watch,omitempty"`   // set after the first weight step
+	Watch   *Watch             `json:"watch,omitempty"`   // samples of the watched metrics; set after the first weight step
 }
 
 // Watch holds the samples of the metrics that are evaluated throughout a rollout.
@@ -350,8 +350,8 @@ type Approval struct {
 	Expires  int64      `json:"expires,omitempty"`
 	Said     []Decision `json:"said,omitempty"`
 
-	// For a rollout step: the path of the deployment, the 1-based step number, and the
-	// environment.
+	// Of and the following fields identify the rollout step that requested the approval:
+	// the path of the deployment, the 1-based step number, and the environment.
 	Of   string `json:"of,omitempty"`
 	Step int    `json:"step,omitempty"`
 	Env  string `json:"env,omitempty"`
@@ -397,12 +397,13 @@ type Decision struct {
 	Kept      bool     `json:"kept,omitempty"`      // a restart inherited the decision from the live deployment
 }
 
-// Held describes why a run cannot leave its state even though it waits for nobody.
+// Held describes why a run is stuck in its state, such as an expression that cannot
+// be evaluated or a violated invariant.
 type Held struct {
 	Reason  string      `json:"why"`
 	Outcome string      `json:"o"`              // the outcome with which the state ended
 	Rule    *FailedRule `json:"rule,omitempty"` // the expression that could not be evaluated; older records have only Reason
-	Of      string      `json:"of,omitempty"`   // heldBegin, heldEvent or heldInvariant; empty for a transition's condition
+	Of      string      `json:"of,omitempty"`   // the cause: heldBegin, heldEvent or heldInvariant, or empty for a transition's condition
 }
 
 // Causes of a hold other than a transition's condition.

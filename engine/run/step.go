@@ -54,7 +54,7 @@ func Step(d Definitions, prev *State, v int64, in record.Input, now int64) Trans
 		x.now = max(now, prev.Now) // logical time never decreases
 		x.s.Now = x.now
 		x.pruneUnreadOutputs(prev.Now)
-		x.s.Seen = slices.DeleteFunc(x.s.Seen, func(s Seen) bool { return s.Until < x.now }) // retries of these commands have expired
+		x.s.Seen = slices.DeleteFunc(x.s.Seen, func(s Seen) bool { return s.Until < x.now }) // forget commands that are too old to be retried
 		x.updateUserNames()
 	}
 	switch {
@@ -394,7 +394,7 @@ func (x *step) reconcile() {
 	defer x.scheduleRuleCheck()
 	defer x.pruneAuxiliaryTasks()
 	for _, t := range x.s.Tasks {
-		if t.Status == taskPoolDenied && !x.isPaused() && x.poolDeniedReason(t) == "" { // its pool now permits it
+		if t.Status == taskPoolDenied && !x.isPaused() && x.poolDeniedReason(t) == "" { // the task's pool is now permitted to run it
 			x.requeueTask(t)
 		}
 	}
@@ -455,11 +455,11 @@ func (x *step) replyWithoutRecord(status, code, reason string) {
 // emit adds an event to the transition and fills in the fields common to all events.
 func (x *step) emit(typ string, h events.Happening) {
 	h.Run, h.Workflow, h.Title, h.Record = x.s.ID, x.s.Workflow, x.s.Title, x.version
-	if x.in.Large > 0 { // the state already contains them
+	if x.in.Large > 0 { // omit inputs and outputs from an oversized record, because the state already contains them
 		h.Inputs, h.Outputs = nil, nil
 	}
 	if x.out.Events == nil {
-		x.out.Events = make([]record.Emitted, 0, 4) // enough for most steps
+		x.out.Events = make([]record.Emitted, 0, 4) // preallocate enough capacity for most steps
 	}
 	x.out.Events = append(x.out.Events, record.Emitted{Type: typ, Data: h})
 }

@@ -138,7 +138,7 @@ func (x *step) taskID(t *Task) string {
 	switch {
 	case t.Detached || t.Part > 0:
 		visit = 0
-	case t.Closing: // a retried run finishes more than once
+	case t.Closing: // include the finish count, because a retried run executes its finally tasks again
 		visit = x.s.Ends
 	}
 	return attemptID(x.s.ID, t.Path, visit, t.Attempt, t.Lost, t.Asked, t.partNumber())
@@ -322,7 +322,7 @@ func validOutcome(o string) bool {
 func (x *step) finishAttempt(t *Task, r events.Result, outputs record.Values) {
 	canceled := t.Status == taskCancelling
 	if r.Outcome == events.Cancelled && (t.Lost != "" || t.Deploys && !canceled && !workerRolledBack(r)) {
-		r.Outcome = events.Inconclusive // it stopped during a status check or in the middle of a deployment
+		r.Outcome = events.Inconclusive // the worker stopped during a status check or in the middle of a deployment
 	}
 	x.recordEnvironmentResult(t, r, outputs)
 	x.recordEffectResult(t, r, outputs)
@@ -367,7 +367,7 @@ func (x *step) scheduleRetry(t *Task, err *events.TaskError) bool {
 	a := x.taskActivity(t)
 	retry, line := a.Retry, 0
 	lost := err.Code == events.CodeWorkerLost
-	if err.Code == events.CodeWorkerStopped && t.Stops < maxWorkerStops { // not the task's fault
+	if err.Code == events.CodeWorkerStopped && t.Stops < maxWorkerStops { // a worker shutdown does not count toward the attempt limit
 		t.Stops++
 		lost = true
 	} else if line = x.matchRetryOn(t, a.RetryOn, err); line > 0 {
@@ -593,7 +593,7 @@ func (x *step) handleTaskDeadline(t *Task) {
 	case taskBackoff:
 		x.requeueTask(t)
 	case taskPoolDenied:
-		if why := x.poolDeniedReason(t); why != "" { // otherwise reconcile requeues it
+		if why := x.poolDeniedReason(t); why != "" { // if the pool is now permitted, reconcile requeues the task instead
 			x.dropTask(t, events.TimedOut, &events.TaskError{Code: events.CodeNotTaken, Message: why})
 		}
 	case taskQueued:
@@ -677,7 +677,7 @@ func (x *step) cancelTask(t *Task) {
 	case taskDone, taskCancelling, taskUndoing, taskChildStopping:
 	case taskRunning:
 		t.Status, t.GiveUpAt, t.RunBy = taskCancelling, x.now+cancelTimeout.Milliseconds(), 0
-	case taskUpdatingFlag: // wait for the flag placement's response
+	case taskUpdatingFlag: // wait for the response to the percentage change
 		t.Status = taskCancelling
 	case taskChildRunning:
 		t.Status = taskChildStopping // the task ends when the child reports its result

@@ -239,7 +239,7 @@ func (p *scriptPlayer) runCommand(line []string) {
 	case "door":
 		p.statusSeq++
 		e := &record.EnvState{N: p.statusSeq, Environment: arg(0), Open: arg(1) == "open", Reason: arg(2), AtEnd: named["atEnd"]}
-		if e.Open { // the window is open, but the flag may be off
+		if e.Open { // for an open environment, the third argument says why the flag is off
 			e.Reason, e.Off = "", arg(2)
 		}
 		if named["until"] != "" {
@@ -331,7 +331,7 @@ func (p *scriptPlayer) sendUserCommand(what string, plain []string, named map[st
 		in.Kind, in.Pause = record.InResume, &events.PauseRun{ID: id, Run: p.id, Reason: reason}
 	default:
 		in.Kind, in.Retry = record.InRetry, &events.RetryRun{ID: id, Run: p.id, From: named["from"], Reason: reason, Ask: named["ask"] == "yes"}
-		if env, artifact, ok := strings.Cut(named["live"], "/"); ok { // another run has just deployed it
+		if env, artifact, ok := strings.Cut(named["live"], "/"); ok { // live=ENV/ARTIFACT simulates another run's deployment
 			in.Live = map[string]*record.Deployment{env: {Run: "r2", Artifact: artifact, At: p.clock}}
 		}
 	}
@@ -665,7 +665,7 @@ func formatMessage(m record.Send) string {
 	case record.InCancel:
 		return fmt.Sprintf("  cancels its child: %s\n", in.Cancel.Reason)
 	case record.InChildEnded:
-		outputs, _ := json.Marshal(in.Child.Outputs) // likewise
+		outputs, _ := json.Marshal(in.Child.Outputs) // plain values always encode
 		return fmt.Sprintf("  tells run %s: %s %s\n", m.ID, in.Child.Outcome, outputs)
 	case record.InFlagShare:
 		if in.Share.Undo {

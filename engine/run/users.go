@@ -105,8 +105,8 @@ func (x *step) updateUserNames() {
 	}
 }
 
-// recordSenderGroups stores those login groups of the sender that hold roles. They
-// remain valid until that user decides again.
+// recordSenderGroups stores the sender's login groups that hold roles. They remain
+// valid until that user's next decision.
 func (x *step) recordSenderGroups() {
 	groups := slices.DeleteFunc(slices.Clone(x.in.Groups), func(g string) bool { return len(x.d.Now.RolesOf("", g)) == 0 })
 	delete(x.s.Groups, x.in.By)
@@ -129,13 +129,15 @@ func (a *Approval) clone() *Approval {
 // user whose retry turned it into a rollback.
 func (s *State) starter() string { return cmp.Or(s.RolledBackBy, s.RequestedBy) }
 
-// recordStarterNames stores the identities and all current names of the starter.
+// recordStarterNames stores the identities and all current names of the user who is
+// responsible for the run.
 func (x *step) recordStarterNames() {
 	x.recordIdentities(x.s.starter())
 	x.addStarterAliases(x.d.Now.NamesOf(x.s.starter())[1:]...)
 }
 
-// addStarterAliases adds alternative names of the starter.
+// addStarterAliases adds alternative names of the user who is responsible for the
+// run.
 func (x *step) addStarterAliases(names ...string) {
 	for _, name := range names {
 		if !slices.Contains(x.s.Starter, name) {

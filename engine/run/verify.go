@@ -100,7 +100,7 @@ func Replay(prev, s *State, r *record.Record, stored []byte, lookup Lookup) (dif
 	if !again.Record {
 		return []string{fmt.Sprintf("record %d: its input has no effect when replayed: %s", r.V, again.Answer.Reason)}, false, nil
 	}
-	if prev == nil { // a definition may have moved since
+	if prev == nil { // ignore the origin, because the definition may have moved to another file since
 		again.State.Origin = s.Origin
 	}
 	if r.T != s.Now {

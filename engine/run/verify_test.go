@@ -159,7 +159,8 @@ func TestVerify_DetectsForgedRecord(t *testing.T) {
 	}
 }
 
-// sentencePath matches the values in a record that another release may word differently.
+// sentencePath matches the paths of the human-readable text in a record, which
+// another release may word differently.
 var sentencePath = regexp.MustCompile(`\.(reason|message|text|authorsOf|missing\[\d+\]|why\[.*)$`)
 
 // replaceAndRehash replaces record i with p and updates the hashes in the later
@@ -240,8 +241,8 @@ func TestVerify_CountsRewordedRecordsWithoutANewCoreVersion(t *testing.T) {
 		}
 		reworded = append(reworded, p)
 	}
-	// Only one record composes the sentence. The others copy it from the previous
-	// state, so they replay exactly.
+	// Only one record generates the reworded sentence. The other records copy the
+	// sentence from the previous state, so they replay exactly.
 	if v := run.Verify(w.id, reworded, w.lookupDefinitions); count == 0 || !v.OK || v.OtherCore != 1 {
 		t.Errorf("%d records were reworded: %+v", count, v)
 	}

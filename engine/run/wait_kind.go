@@ -37,7 +37,7 @@ func (s *State) activeTask() *Task {
 		case taskRunning, taskBackoff, taskCancelling, taskInPauseStep, taskAnalyzing, taskUpdatingFlag, taskUndoing, taskChildRunning, taskChildStopping:
 			return t
 		case taskBetweenSteps:
-			if t.isWatched() && s.Paused == nil && s.Open == nil && !s.Doors[t.Env].isClosed() { // waiting for a sample
+			if t.isWatched() && s.Paused == nil && s.Open == nil && !s.Doors[t.Env].isClosed() { // the task is between steps only to wait for its next metric sample
 				return t
 			}
 		}

@@ -16,9 +16,9 @@ import (
 var compatibleWaitReasons = map[string][]string{
 	"task":     {"task", "timer", "analysis", "undo", "child"},
 	"approval": {"approval", "people"},
-	"rule":     {"rule", "approval"}, // the approval has not been requested yet
+	"rule":     {"rule", "approval"}, // while an approval rule blocks the request for approval
 	"window":   {"window", "environment", "held"},
-	"timer":    {"timer", "event"}, // an event wait with a timeout
+	"timer":    {"timer", "event"}, // waiting for an event with a timeout counts as a timer
 }
 
 // checkSpendsMatchesWhy checks that Spends is consistent with the run's wait
@@ -57,7 +57,7 @@ func TestWhy_TranscriptsCoverEveryKindAndCode(t *testing.T) {
 				kinds[r.What], codes[r.Code] = true, true
 			}
 		}
-		p.onTransition = func(record.Input, run.Transition) { p.afterCommand() } // some waits end within a command
+		p.onTransition = func(record.Input, run.Transition) { p.afterCommand() } // check after every transition, because some waits begin and end within one command
 		p.play()
 	})
 	if got, want := sortedKeys(kinds), slices.Sorted(slices.Values(events.WaitKinds())); !slices.Equal(got, want) {
@@ -95,7 +95,7 @@ spec:
     done: {final: succeeded}
 `, "start by=marta", "take build w1", "lost build")
 	expectSingleWait(t, p, events.WaitTimer, events.WaitCodeRetry)
-	p.state.Tasks[0].Error = nil // as for a task that did not fit in the record
+	p.state.Tasks[0].Error = nil // simulate a task that was postponed because it did not fit in the record
 	expectSingleWait(t, p, events.WaitTimer, events.WaitCodeStarting)
 }
 

@@ -91,8 +91,8 @@ func (x *step) waitReasons() []events.WaitReason {
 // Deprecated: Read events.WhyView.Locks instead.
 const StaysLocked = " stays locked: "
 
-// explainFinallyCondition adds that a finally task is running because its condition
-// cannot be evaluated.
+// explainFinallyCondition adds a note to r that a finally task was not skipped
+// because its "when" condition cannot be evaluated.
 func (x *step) explainFinallyCondition(t *Task, r *events.WaitReason) {
 	r.Notes = append(r.Notes, "The task was not skipped because its condition cannot be evaluated")
 	if f := x.finallySpec(t); f != nil && f.When != nil {
@@ -100,11 +100,12 @@ func (x *step) explainFinallyCondition(t *Task, r *events.WaitReason) {
 	}
 }
 
-// explainHeld returns the wait reason of a run that a condition holds in its state.
+// explainHeld returns the wait reason of a run that cannot leave its state because a
+// condition cannot be evaluated or an invariant would be violated.
 func (x *step) explainHeld(h *Held) events.WaitReason {
 	r := events.WaitReason{State: x.s.At, What: events.WaitHeld, Code: events.WaitCodeTransitionError, Outcome: h.Outcome, Reason: h.Reason,
 		Rules: x.explainHeldRules(h), Next: []string{"penstock retry " + x.s.ID, "penstock cancel " + x.s.ID}}
-	if x.forQuery { // Rules has the error
+	if x.forQuery { // r.Rules already contains the error, so do not repeat it
 		r.Reason = ""
 	}
 	switch h.Of {
@@ -122,8 +123,9 @@ func (x *step) explainHeld(h *Held) events.WaitReason {
 	return r
 }
 
-// errorSuffix returns ": " and the error for text that is stored. For a query it
-// returns "", because the error is shown with its rule.
+// errorSuffix returns ": " followed by err, to append to a message that is stored in
+// a record. When the step only serves a query, it returns "", because the response
+// shows the error next to its rule.
 func (x *step) errorSuffix(err error) string {
 	if x.forQuery {
 		return ""
@@ -143,7 +145,7 @@ func (x *step) explainTask(t *Task) (events.WaitReason, bool) {
 	switch t.Status {
 	case taskAwaitingEnv:
 		if x.s.Open != nil && slices.Contains(x.s.Open.Envs, t.Env) {
-			return r, false // covered by the approval's wait reason
+			return r, false // the open approval has its own wait reason, which covers this task
 		}
 		x.explainEnvironmentWait(t, &r)
 	case taskQueued:
@@ -161,7 +163,7 @@ func (x *step) explainTask(t *Task) (events.WaitReason, bool) {
 		r.Next = []string{fmt.Sprintf("penstock logs %s %s", x.s.ID, t.Path)}
 	case taskBackoff:
 		r.What, r.Until = events.WaitTimer, timePtr(t.RetryAt)
-		if t.Error == nil { // postponed, not failed
+		if t.Error == nil { // the task was postponed and has not failed
 			r.Code = events.WaitCodeStarting
 			break
 		}
@@ -172,7 +174,7 @@ func (x *step) explainTask(t *Task) (events.WaitReason, bool) {
 	case taskChildRunning, taskChildStopping:
 		return x.explainChild(t), true
 	case taskParked:
-		return r, false // covered by the pause's wait reason
+		return r, false // the paused run has its own wait reason, which covers this task
 	case taskCancelling:
 		r.What, r.Code, r.Until = events.WaitTask, events.WaitCodeStopping, timePtr(t.GiveUpAt)
 		r.Kind, r.Worker = t.Kind, t.Worker

@@ -75,8 +75,8 @@ func (x *step) seatViews(a *Approval) (seats []events.SeatView) {
 	return seats
 }
 
-// recheckTime returns when rules that depend on the time are evaluated again, or
-// nil if none does.
+// recheckTime returns when time-dependent rules will next be evaluated, or nil if no
+// rule depends on the time.
 func (x *step) recheckTime(dependsOnTime bool) *time.Time {
 	if !dependsOnTime {
 		return nil
@@ -120,8 +120,8 @@ func (x *step) explainApprovalRules(a *Approval) []events.RuleReason {
 	return rules
 }
 
-// explainEnvironmentRules explains the environment and policy rules that include
-// selects.
+// explainEnvironmentRules returns the evaluation of each environment and policy rule
+// that the include function selects.
 func (x *step) explainEnvironmentRules(env string, decisions []Decision, include func(envRule) bool) []events.RuleReason {
 	var rules []events.RuleReason
 	for _, er := range x.environmentRules([]string{env}) {
@@ -144,8 +144,8 @@ func (x *step) explainEnvironmentRules(env string, decisions []Decision, include
 	return rules
 }
 
-// explainCondition returns how a condition evaluates. open names the variables that
-// may still change.
+// explainCondition evaluates the expression e and returns its result with the values
+// of its subexpressions. open names the variables whose values may still change.
 func (x *step) explainCondition(name, of string, e *workflows.Expr, extra map[string]any, open ...string) events.RuleReason {
 	in := x.readRefs(extra, e.Program.Refs())
 	if x.summaryOnly {

@@ -45,7 +45,7 @@ func firstLine(text string) string {
 
 // text describes who canceled the run, and why.
 func (c *Cancelled) text() string {
-	if c == nil { // the run has been retried since
+	if c == nil { // a retry of the run has cleared the cancellation
 		return "the run was canceled"
 	}
 	return c.By + " canceled the run" + prefixIfSet(": ", c.Reason)

@@ -24,7 +24,7 @@ func (x *step) explainEnvironmentWait(t *Task, r *events.WaitReason) {
 		}
 		r.RecheckAt = x.recheckTime(x.rulesReadNow(t.Env))
 	case blockedByPromotion:
-		if x.promotionSpec(t.Env) == nil { // the definitions have changed
+		if x.promotionSpec(t.Env) == nil { // the promotion requirement has been removed from the definitions
 			r.What, r.Code = events.WaitPromotion, events.WaitCodeCleared
 			break
 		}

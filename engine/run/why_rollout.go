@@ -42,8 +42,8 @@ func (x *step) explainRollout(t *Task, r *events.WaitReason) bool {
 	return true
 }
 
-// addRolloutNotes adds the share of users who have a flag, and the latest value of
-// each metric that is being measured.
+// addRolloutNotes adds notes to r with the percentage of users who get the feature
+// flag and the latest value of each metric that is being measured.
 func (x *step) addRolloutNotes(t *Task, r *events.WaitReason) {
 	if users := x.releaseProgressText(t); users != "" {
 		r.Notes = append(r.Notes, users)
@@ -76,7 +76,8 @@ func (x *step) stepPositionText(t *Task) string {
 	return " at " + t.stepText(steps, t.Roll.Step)
 }
 
-// addTaskPurpose adds the rollout step or the rollback that a task performs.
+// addTaskPurpose adds to the wait reason r which rollout step or rollback the task
+// is performing.
 func (x *step) addTaskPurpose(t *Task, r *events.WaitReason) {
 	switch e := x.effectUndoneBy(t); {
 	case e != nil && e.Deploys && e.Previous != "":
@@ -101,8 +102,8 @@ func (x *step) explainRetainedLocks() []events.WaitReason {
 	return reasons
 }
 
-// hasActiveTask reports whether an unfinished task is working on an effect, and so
-// has its own wait reason.
+// hasActiveTask reports whether an unfinished task is working on the effect e. Such
+// a task has its own wait reason.
 func (x *step) hasActiveTask(e *Effect) bool {
 	for _, t := range x.s.Tasks {
 		if t.Status != taskDone && (x.effectOf(t) == e && t.Of == "" || x.effectUndoneBy(t) == e) {

@@ -47,7 +47,7 @@ func rewordSentences(t testingT, stored []byte, given ...[]byte) []byte {
 		t.Fatal(err)
 	}
 	sentences := findSentences(decoded)
-	slices.SortFunc(sentences, func(a, b string) int { return len(b) - len(a) }) // one may contain another
+	slices.SortFunc(sentences, func(a, b string) int { return len(b) - len(a) }) // replace longer sentences first, because they may contain shorter ones
 	var pairs []string
 	for _, text := range sentences {
 		quoted := mustMarshal(t, text)

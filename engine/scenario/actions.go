@@ -131,7 +131,7 @@ func (w *simulation) simulateKeyContention(in record.Input) {
 	}
 	defs := run.Definitions{Workflow: wf, Kinds: w.catalog.Kinds, Now: w.catalog}
 	in.Deployed = w.liveVersions(defs, nil)
-	t := run.Step(defs, nil, 1, in, w.now) // a dry run to compute the key
+	t := run.Step(defs, nil, 1, in, w.now) // do a dry run of the start to compute the concurrency key
 	if t.State == nil || t.State.Key == nil {
 		return
 	}
@@ -224,7 +224,7 @@ func (w *simulation) performUserAction(i int, p *workflows.PersonAct) {
 	a, in, what := w.userActionInput(i, p)
 	timelineLen := len(w.timeline)
 	answer := w.sendInput(a, in)
-	if len(w.timeline) == timelineLen { // a recorded action already has its own event
+	if len(w.timeline) == timelineLen { // add a note only if the action produced no timeline event of its own
 		w.addNote(a.pathPrefix, "%s %s: %s", p.User, what, joinWithColon(answer.Status, answer.Reason))
 	}
 	refused := answer.Status != events.StatusApplied && answer.Status != events.StatusAlready

@@ -184,7 +184,8 @@ func (c *Coverage) addRulesIn(document string, v reflect.Value, path string) {
 	})
 }
 
-// addRule adds the coverage items of an expression, unless it already has them.
+// addRule adds the coverage items of an expression, unless the expression has
+// already been added.
 func (c *Coverage) addRule(document, path string, e *workflows.Expr) {
 	key := document + " " + path
 	if c.rules[key] != nil {

@@ -17,7 +17,7 @@ import (
 // not meet.
 func (w *simulation) checkExpectations(r *Result) {
 	if w.mainRun().runState() == nil {
-		return // recordStartFailure has already handled this
+		return // recordStartFailure has already checked whether the failure to start was expected
 	}
 	x := w.spec.Expect
 	add := func(path, text string, want, got []string) {
@@ -85,7 +85,7 @@ func (w *simulation) checkEffects(r *Result, want []*workflows.EffectExpected, a
 		timed := e.At > 0 || w.hasExpectation(fmt.Sprintf("effects[%d].at", i))
 		line := formatEffect(e.Task, e.Kind, e.At.D(), timed, e.With)
 		if i < len(r.Effects) && effectMatches(e, timed, r.Effects[i]) {
-			got = append(got, line) // fields that are not expected must not show up in the diff
+			got = append(got, line) // omit the fields that the scenario does not specify, to keep them out of the diff
 		} else {
 			same = false
 			if i < len(r.Effects) {

@@ -13,7 +13,7 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Limits of the search.
+// Limits on Generate's search for scenarios.
 const (
 	maxSimulations     = 4_000 // scenarios to try per workflow
 	maxQueued          = 400   // candidates waiting to be explored
@@ -78,7 +78,7 @@ func Generate(c *workflows.Catalog, name string, list []*workflows.Scenario, eac
 	if attested := g.guessAttestations(); len(attested) > 0 { // without attestations, the run never requests approval
 		first = append([]*workflows.Scenario{modifiedCopy(plain, func(spec *workflows.ScenarioSpec) { spec.Facts.Attestations = attested })}, plain)
 	}
-	if len(c.ReadsDeployed(wf)) > 0 { // most reads of an empty environment fail
+	if len(c.ReadsDeployed(wf)) > 0 { // most uses of deployed() fail if the environment has no live version
 		first = append([]*workflows.Scenario{modifiedCopy(first[0], g.withLiveVersions)}, first...)
 	}
 	g.evaluate(first)
@@ -96,11 +96,11 @@ type generator struct {
 	forEach         func(n int, do func(i int))
 	catalog         *workflows.Catalog
 	wf              *workflows.Workflow
-	literalsByField map[string][]any // literals that rules compare each field name with
+	literalsByField map[string][]any // by field name, the literals that rules compare the field with
 	items           []*Item
-	covered         map[string]bool // by item key
+	covered         map[string]bool // keys of the coverage items that are already covered
 	seenPaths       map[string]bool
-	usedNames       map[string]bool // scenario names
+	usedNames       map[string]bool // scenario names that are already taken
 	users           map[string]bool
 	triedChanges    map[string]bool // keyed by the change and the path that leads to it
 	queue           []candidate
@@ -111,7 +111,7 @@ type generator struct {
 // candidate is a scenario whose variations are still to be explored.
 type candidate struct {
 	scenario      *workflows.Scenario
-	addedCoverage bool // it covered a new item
+	addedCoverage bool // whether the scenario covered a new item
 }
 
 func coversItem(r *Result, it *Item) bool {
@@ -130,8 +130,9 @@ func (g *generator) markCovered(r *Result) []*Item {
 	return fresh
 }
 
-// evaluate simulates scenarios and keeps those that reach something new. It works in
-// batches to limit memory, because each result retains its whole simulation.
+// evaluate simulates scenarios and queues those that cover a new item or take a new
+// path through the workflow. It works in batches to limit memory use, because each
+// result retains its whole simulation.
 func (g *generator) evaluate(list []*workflows.Scenario) {
 	for part := range slices.Chunk(list, 64) {
 		g.evaluateBatch(part)
@@ -191,8 +192,9 @@ func (g *generator) addGenerated(s *workflows.Scenario, fresh []*Item) {
 	}
 }
 
-// shrink removes everything from a scenario that is not needed to cover items, and
-// marks the remaining actions that are rejected as expected to be.
+// shrink removes everything from a scenario that is not needed to cover items. If
+// the engine rejects one of the remaining user actions, shrink marks that rejection
+// as expected.
 func (g *generator) shrink(s *workflows.Scenario, items []*Item) *workflows.Scenario {
 	tryRemoving := func(change func(*workflows.ScenarioSpec)) {
 		smaller := modifiedCopy(s, change)
@@ -285,7 +287,7 @@ func (g *generator) neighbors(s *workflows.Scenario) []*workflows.Scenario {
 				g.varyDecisions(s, path, m.At, add)
 			}
 		case events.StateEntered:
-			if m.Event.Data.Kind != "" { // the event also queues the state's task
+			if m.Event.Data.Kind != "" { // entering the state also queued its task, without a separate event
 				g.varyTaskResults(s, r, path, m.Event.Data.Kind, once, add)
 			}
 			way += " " + path
@@ -338,7 +340,7 @@ func (g *generator) varyTaskResults(s *workflows.Scenario, r *Result, path, kind
 			continue
 		}
 		add(func(spec *workflows.ScenarioSpec) { spec.Tasks[path] = []*workflows.TaskAnswer{a} })
-		if len(existing) == 1 && existing[0].Fails == nil && a.Outputs != nil { // also combine it with the existing outputs
+		if len(existing) == 1 && existing[0].Fails == nil && a.Outputs != nil { // also try the new outputs merged into the scenario's existing outputs
 			both := new(*existing[0])
 			both.Outputs = cloneOrEmpty(existing[0].Outputs)
 			maps.Copy(both.Outputs, a.Outputs)
@@ -350,8 +352,8 @@ func (g *generator) varyTaskResults(s *workflows.Scenario, r *Result, path, kind
 	}
 }
 
-// candidateValues returns what to try for an output or input, based on the rules
-// that reference its name. It returns nil if none does.
+// candidateValues returns the values to try for an output or input, based on the
+// rules that reference its name. It returns nil if no rule references the name.
 func (g *generator) candidateValues(name string, t workflows.Type) []any {
 	literals, referenced := g.literalsByField[name]
 	if !referenced {
@@ -452,7 +454,7 @@ func (g *generator) failAllBranches(r *Result, state string, add func(func(*work
 // earlier success of the artifact, and attestations.
 func (g *generator) satisfyEnvironments(s *workflows.Scenario, r *Result, add func(func(*workflows.ScenarioSpec))) {
 	proofs := r.sim.mainRun().runState().Proofs
-	missing := map[string][]string{} // by environment; a deployment may need several artifacts at once
+	missing := map[string][]string{} // unpromoted artifacts by environment; a deployment may need several at once
 	for _, key := range sortedKeys(proofs) {
 		if p := proofs[key]; !p.Proven {
 			missing[p.Environment] = append(missing[p.Environment], p.Artifact)

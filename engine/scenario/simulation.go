@@ -35,12 +35,12 @@ type simulation struct {
 	idleDeadlines   int // consecutive deadlines without progress
 
 	secrets     map[string]string // secret input values by mask
-	answersUsed map[string]int    // by task path
+	answersUsed map[string]int    // number of scripted results consumed, by task path
 	attempts    map[string]*taskAttempt
 	factsSent   map[*aggregate]bool // runs that have received the scenario's facts
 
 	startError      string       // why the run did not start
-	rejectedActions map[int]bool // by index in spec.people
+	rejectedActions map[int]bool // indexes in spec.people of the actions that were rejected
 
 	failures  []Failure
 	timeline  []Moment
@@ -245,7 +245,8 @@ func (w *simulation) applyInput(a *aggregate, in record.Input) record.Answer {
 func (w *simulation) applyRunInput(a *aggregate, in record.Input) record.Answer {
 	if a.defs.Workflow == nil {
 		if in.Kind != record.InStart {
-			// Other simulated runs have no state and accept every message.
+			// The other runs in a scenario are stubs without state, so report every message to
+			// them as applied.
 			return record.Answer{Status: events.StatusApplied}
 		}
 		wf := w.catalog.Workflows[in.Start.Workflow]
@@ -258,7 +259,7 @@ func (w *simulation) applyRunInput(a *aggregate, in record.Input) record.Answer 
 		}
 	}
 	prev := a.runState()
-	if in.Start != nil { // set the fields that the engine sets
+	if in.Start != nil { // fill in the fields of a start input that the real engine would set
 		in.Start = new(*in.Start)
 		in.Start.Core, in.Start.Quotes = run.CoreVersion, true
 	}

@@ -54,8 +54,8 @@ func (w *simulation) environment(name string) *env.Environment {
 	return e
 }
 
-// liveVersions returns the values of deployed() that a run has not read yet, as the
-// engine passes them with each input.
+// liveVersions returns the values of the CEL function deployed() that a run has not
+// read yet. The real engine attaches these values to each input.
 func (w *simulation) liveVersions(d run.Definitions, s *run.State) map[string]record.Values {
 	versions := map[string]record.Values{}
 	for _, name := range run.UnreadEnvironments(d, s) {

@@ -81,7 +81,8 @@ func loadStarter(t *testing.T, name string) (*workflows.Catalog, *workflows.Scen
 	return c, c.Scenarios[i]
 }
 
-// A late event starts each starter while a descendant of its commit is live everywhere.
+// Each starter workflow is triggered by a late event while a newer commit is already
+// live in every environment. The run must end as superseded.
 func TestStarters_OutdatedCommit(t *testing.T) {
 	for _, name := range []string{"service-canary", "nightly-train", "multi-region", "hotfix", "database-migration", "mobile-rollout"} {
 		t.Run(name, func(t *testing.T) {

@@ -185,7 +185,7 @@ func (w *simulation) nextAnswer(a *aggregate, task *events.Task) *workflows.Task
 // placeholders for the omitted ones.
 func (w *simulation) buildOutputs(t *taskAttempt) map[string]any {
 	out := map[string]any{}
-	blanked := map[string]string{} // real workers redact secrets too
+	blanked := map[string]string{} // replace secret values with "***", as real workers do
 	for mask := range w.secrets {
 		blanked[mask] = "***"
 	}
@@ -201,7 +201,7 @@ func (w *simulation) buildOutputs(t *taskAttempt) map[string]any {
 	if e := t.task.Environment; e != nil && t.task.Kind == "deploy" {
 		out["url"], out["previous"] = "https://"+e.Name+".example", w.liveArtifact(e.Name)
 	}
-	if image, _ := with["image"].(string); image != "" && kind != nil && kind.Origin.Digest == "" { // a built-in task kind
+	if image, _ := with["image"].(string); image != "" && kind != nil && kind.Origin.Digest == "" { // only built-in task kinds have no definition digest
 		out["digest"] = cmp.Or(t.answer.Outputs["digest"], any("sha256:"+record.Hash([]byte(image)))) // a tag always resolves to the same digest
 		out["image"], out["tag"] = pinImage(image, out["digest"])
 	}

@@ -24,7 +24,7 @@ func Write(path string, perm fs.FileMode, write func(f *os.File) error) error {
 		f.Close()
 		return err
 	}
-	if perm != 0o600 { // the mode of a temporary file; some file systems reject chmod
+	if perm != 0o600 { // temporary files already have mode 0600, and some file systems reject chmod
 		err = f.Chmod(perm)
 	}
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {

@@ -48,8 +48,9 @@ const (
 	artifactChunk  = 256 << 10
 	artifactWindow = 16 // maximum chunks in flight
 
-	// renewAfter is the age at which Put rewrites an existing artifact's entry. It is
-	// well within the first hour, during which the engine never deletes an artifact.
+	// renewAfter is the age at which Put rewrites the metadata of an existing artifact
+	// to keep it from being deleted. It is well below one hour, the minimum age at which
+	// the engine deletes an artifact.
 	renewAfter = 20 * time.Minute
 )
 
@@ -116,7 +117,7 @@ func (a *Artifacts) renew(ctx context.Context, info *jetstream.ObjectInfo) error
 	if err != nil {
 		return err
 	}
-	if err := awaitAck(ctx, f, denied); err != nil && !isPermanent(err) { // a full store still holds the artifact
+	if err := awaitAck(ctx, f, denied); err != nil && !isPermanent(err) { // ignore permanent errors such as a full store, because the artifact is still stored
 		return fmt.Errorf("artifact %s: %w", info.Name, err)
 	}
 	return nil
@@ -128,8 +129,8 @@ func isPermanent(err error) bool {
 	return errors.As(err, &r)
 }
 
-// store writes the chunks and then the entry that makes them an object. A failed
-// attempt leaves orphaned chunks.
+// store writes an artifact's chunks and then the metadata entry that makes them an
+// object. A failed attempt leaves orphaned chunks.
 func (a *Artifacts) store(ctx context.Context, name, digest string, sum []byte, size int64, content io.ReadSeeker) error {
 	if _, err := content.Seek(0, io.SeekStart); err != nil {
 		return err
@@ -162,7 +163,7 @@ func (a *Artifacts) sendChunks(ctx context.Context, subject string, content io.R
 	defer done()
 	var waiting []jetstream.PubAckFuture
 	for {
-		buf := make([]byte, artifactChunk) // the client owns each buffer until it is acknowledged
+		buf := make([]byte, artifactChunk) // allocate a new buffer, because the NATS client keeps each one until it is acknowledged
 		got, err := io.ReadFull(content, buf)
 		if got > 0 {
 			f, err := a.js.PublishMsgAsync(&nats.Msg{Subject: subject, Data: buf[:got]})
@@ -288,7 +289,7 @@ func (a *Artifacts) lastChunkSeq(ctx context.Context, id string) (uint64, error)
 	return m.Seq, nil
 }
 
-// info reads the entry of an object.
+// info reads an artifact's metadata from the object store.
 func (a *Artifacts) info(ctx context.Context, digest string) (*jetstream.ObjectInfo, error) {
 	if err := checkDigest(digest); err != nil {
 		return nil, err

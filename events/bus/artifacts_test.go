@@ -54,7 +54,7 @@ func readInParts(t *testing.T, a *Artifacts, digest string, size uint64) (conten
 		}
 		content = append(content, part.Data...)
 		if part.Done {
-			if n := a.nc.Stats().OutMsgs - before; n > 2*parts+parts/2+1 { // some may be sent again
+			if n := a.nc.Stats().OutMsgs - before; n > 2*parts+parts/2+1 { // allow for some resent requests
 				t.Errorf("%d parts take %d requests", parts, n)
 			}
 			return content
@@ -122,7 +122,7 @@ func TestMissingAndDamagedArtifactsAreErrors(t *testing.T) {
 			t.Errorf("%q: got %v", bad, err)
 		}
 	}
-	// Store different content under the digest.
+	// Corrupt the artifact by storing different content under its digest.
 	digest, _, err := a.Put(timeoutContext(t), "x", strings.NewReader("harmless"))
 	if err != nil {
 		t.Fatal(err)

@@ -93,7 +93,7 @@ func Connect(ctx context.Context, credential *Credential, opts ...Option) (*Conn
 		return nil, err
 	}
 	secure, err := c.cred.TLS()
-	if err != nil && c.cred.CA == "" { // nats.Connect reports errors in a CA file
+	if err != nil && c.cred.CA == "" { // if a CA file is set, leave it to nats.Connect to report the error
 		return nil, err
 	}
 	for pause := newBackoff(); ; {
@@ -234,7 +234,7 @@ func (c *Conn) taskKeys() *events.Verifier {
 // otherwise never get a response.
 func (c *Conn) onError(_ *nats.Conn, _ *nats.Subscription, err error) {
 	switch {
-	case IsRefused(err): // logged by Reconnects
+	case IsRefused(err): // Reconnects already logs rejected credentials
 	case errors.Is(err, nats.ErrPermissionViolation):
 		_, rest, _ := strings.Cut(err.Error(), `"`)
 		subject, _, _ := strings.Cut(rest, `"`)

@@ -30,8 +30,8 @@ type Credential struct {
 	CACerts     string `json:"penstock_ca,omitempty"` // PEM certificates, trusted in addition to the system's if CA is empty
 
 	Kind  string `json:"penstock_kind"`           // "admin", "user", "worker", "publisher", "client" or "engine"
-	Name  string `json:"penstock_name"`           // the principal: its token in subjects
-	Pool  string `json:"penstock_pool,omitempty"` // workers only
+	Name  string `json:"penstock_name"`           // name of the principal, as used in subjects
+	Pool  string `json:"penstock_pool,omitempty"` // the worker's pool; empty for other kinds
 	HTTP  string `json:"penstock_http,omitempty"` // base URL of the HTTP API
 	Token string `json:"penstock_token,omitempty"`
 	// Expires is the expiration time as of when the credential was issued or last

@@ -11,8 +11,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// The page must show the example exactly as it is compiled and run here, from the doc
-// comment of show to the end of click.
+// The bot example in docs/bots.md must match the code that this package compiles and
+// runs, from the doc comment of the function show to the end of the function click.
 func TestBotsPage_MatchesCompiledCode(t *testing.T) {
 	code, err := os.ReadFile("example_bot_test.go")
 	if err != nil {
@@ -37,7 +37,7 @@ func TestBotsPage_CoversAllDecisionFields(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var decision events.Decide // the union of all examples
+	var decision events.Decide // accumulates the fields of all examples
 	for _, example := range strings.Split(string(page), "```json decide\n")[1:] {
 		example, _, _ = strings.Cut(example, "```")
 		d := json.NewDecoder(strings.NewReader(example))

@@ -15,7 +15,7 @@ import (
 
 // FollowOptions filters events. An event must match every field that is set.
 type FollowOptions struct {
-	Types       []string // as for events.MatchType; none means all
+	Types       []string // patterns for events.MatchType; empty matches every type
 	Run         string
 	Environment string
 	Workflow    string
@@ -105,7 +105,7 @@ func (f *follower) initCursor(ctx context.Context) error {
 func (f *follower) handleLive(ctx context.Context, m *nats.Msg) error {
 	seq, err := strconv.ParseUint(m.Header.Get("Nats-Sequence"), 10, 64)
 	if err != nil {
-		return nil // not from the event stream
+		return nil // ignore a message that did not come from the event stream
 	}
 	if seq > f.cursor+1 {
 		if err := f.catchUp(ctx, seq-1); err != nil {

@@ -252,7 +252,7 @@ func TestFollow_FiltersAndDeduplicates(t *testing.T) {
 	r.emit(t, "a", events.RunStarted, "r1")
 	r.emit(t, "x", events.StateEntered, "r1")
 	r.emit(t, "y", events.RunStarted, "r2")
-	r.emit(t, "a", events.RunStarted, "r1") // stored twice after a crash of the engine
+	r.emit(t, "a", events.RunStarted, "r1") // an engine crash can store the same event twice
 	r.emit(t, "b", events.RunFinished, "r1")
 	f.waitForIDs(t, "a", "b")
 	eventually(t, "the other one has passed over all", func() bool { g.mu.Lock(); defer g.mu.Unlock(); return g.cursor == 5 })

@@ -78,7 +78,7 @@ func (c *Conn) publishIngress(ctx context.Context, e *events.Event, body []byte)
 			continue
 		case err == nil:
 			return nil
-		case errors.Is(err, errDuplicateInProgress): // an earlier try is waiting for a quorum, and may never get one
+		case errors.Is(err, errDuplicateInProgress): // an earlier attempt is waiting for a quorum that it may never get, so resend without the ID
 			m.Header.Del(jetstream.MsgIDHeader)
 		case !isRetryable(err) && !errors.Is(err, jetstream.ErrNoStreamResponse) && StoreErrorOf(err) != StoreNoLeader:
 			return explainPublish(e, err)

@@ -52,7 +52,7 @@ func TestRequest_ResentWhenEngineStalls(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer sub.Unsubscribe()
-	ctx, cancel := context.WithTimeout(t.Context(), responseTimeout-time.Second) // shorter than one attempt
+	ctx, cancel := context.WithTimeout(t.Context(), responseTimeout-time.Second) // expire before the first attempt times out, so that only a resend can succeed
 	defer cancel()
 	answer, err := dial(t, in.worker).Request(ctx, events.VerbAttemptHeartbeat, events.HeartbeatRequest{Task: "t1"}, nil)
 	if err != nil || answer.Verdict != events.GoOn {
@@ -128,7 +128,7 @@ func TestRequest_RefusalIncludesReason(t *testing.T) {
 func TestRequest_FailsFastWhenDenied(t *testing.T) {
 	in := startInstallation(t)
 	pretender := *in.bot
-	pretender.Kind = KindAdmin // the server still treats it as a regular user
+	pretender.Kind = KindAdmin // claiming to be an administrator does not change the permissions on the server
 	_, err := dial(t, &pretender).Request(timeoutContext(t), events.VerbAuthAdd, nil, nil)
 	var r *Refusal
 	if !errors.As(err, &r) || r.Code != events.CodeDenied {

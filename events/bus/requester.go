@@ -100,7 +100,8 @@ func (a *requester) register(r *pendingRequest) (token, inbox string, err error)
 		if a.sub, err = a.nc.Subscribe(a.inbox+"*", a.handleReply); err != nil {
 			return "", "", fmt.Errorf("subscribe to responses: %w", err)
 		}
-		// Responses are small, and dropping one would cause a retry.
+		// Disable the subscription's buffer limits. Responses are small, and a dropped
+		// response would force a retry of its request.
 		if err := a.sub.SetPendingLimits(-1, -1); err != nil {
 			return "", "", err
 		}

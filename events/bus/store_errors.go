@@ -53,7 +53,7 @@ func StoreErrorOf(err error) StoreError {
 	}
 	means := storeErrors[api.ErrorCode]
 	if means == StoreInDoubt && strings.HasPrefix(api.Description, "maximum ") {
-		return StoreFull // the limits of a stream are checked before anything is written
+		return StoreFull // the server checks stream limits before it writes, so the message was not stored
 	}
 	return means
 }

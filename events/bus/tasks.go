@@ -189,9 +189,9 @@ func (s *TaskSource) retryUnknownKey(m jetstream.Msg) bool {
 	return true
 }
 
-// A task signed with a key that the credential lacks is redelivered, for other workers
-// or for this worker with a new credential. The engine republishes a task that was
-// rejected permanently.
+// Limits on the redelivery of a task that is signed with a key that the credential
+// lacks. Redelivery lets another worker, or this worker with a new credential, take
+// the task. If the task is rejected permanently, the engine republishes it.
 const (
 	maxRequeueAge = 24 * time.Hour
 	requeueDelay  = 30 * time.Second
@@ -252,9 +252,9 @@ type TaskMessage struct {
 	requests *requester
 }
 
-// Ack marks the task as handled: it was granted, or a record rejected it. Ack does not
-// wait for the server. A lost acknowledgment causes a redelivery, which the engine
-// then declines to grant.
+// Ack marks the task as handled. Call it once the engine has granted the attempt or
+// recorded its rejection. Ack does not wait for the server. A lost acknowledgment
+// causes a redelivery, which the engine then declines to grant.
 func (m *TaskMessage) Ack(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -111,7 +111,7 @@ func TestFetch_RecoversAfterReconnect(t *testing.T) {
 	case <-timeoutContext(t).Done():
 		t.Fatal("Fetch still waits for the answer to a lost request")
 	}
-	in.publishTasks(t, in.key, buildTask("1")) // only now: a task sent to the closing connection is not redelivered for 30 s
+	in.publishTasks(t, in.key, buildTask("1")) // publish only after the reconnect, because a task sent to the closing connection is not redelivered for 30 s
 	eventually(t, "the task comes", func() bool {
 		got, err := s.Fetch(timeoutContext(t), 1, time.Second)
 		if err != nil {
@@ -125,7 +125,7 @@ func TestFetch_SkipsUntrustedTasks(t *testing.T) {
 	in := startInstallation(t)
 	_, foreign, _ := ed25519.GenerateKey(nil)
 	other := buildTask("other kind")
-	other.Kind = "deploy" // signed, but put on another kind's subject
+	other.Kind = "deploy" // the task is validly signed, but is published on another kind's subject
 	in.publishTasks(t, foreign, buildTask("forged"))
 	in.publishTasks(t, in.key, other, buildTask("good"))
 	conn := dial(t, in.worker)

@@ -19,7 +19,7 @@ const Version = "0.5.1"
 
 const (
 	prefix = "dev.cdevents."
-	suffix = ".0.3.0" // the same for every event type used here
+	suffix = ".0.3.0" // version suffix, which is the same for every CDEvents type used here
 )
 
 // Types returns the event types that From can produce.
@@ -61,7 +61,7 @@ func From(e *events.Event, site string) []events.Event {
 	case events.TaskFinished:
 		c.addTaskFinished()
 	case events.EnvironmentDeployed:
-		if h.Artifact == "" { // the deployment was removed
+		if h.Artifact == "" { // a deployment without an artifact removes the application
 			c.add("service.removed", h.Workflow, object{"environment": object{"id": h.Environment}})
 			break
 		}
@@ -215,7 +215,7 @@ func PURL(artifact, workflow string) string {
 		return "pkg:generic/" + url.PathEscape(workflow) + "@" + url.QueryEscape(artifact)
 	}
 	parts := strings.Split(name, "/")
-	last, _, _ := strings.Cut(parts[len(parts)-1], ":") // without the tag
+	last, _, _ := strings.Cut(parts[len(parts)-1], ":") // strip the tag
 	repository := strings.Join(append(slices.Clone(parts[:len(parts)-1]), last), "/")
 	return "pkg:oci/" + url.PathEscape(strings.ToLower(last)) + "@" + url.QueryEscape(digest) + "?repository_url=" + url.QueryEscape(repository)
 }

@@ -11,7 +11,7 @@ import (
 const (
 	GitHub    = "github"
 	GitLab    = "gitlab"
-	Gitea     = "gitea" // and Forgejo
+	Gitea     = "gitea" // also used for Forgejo
 	Bitbucket = "bitbucket"
 )
 

@@ -26,7 +26,7 @@ const (
 // Client sends requests to a Git provider's API.
 type Client struct {
 	opts       Options
-	root       *url.URL // ends in /
+	root       *url.URL // base URL of the API, with a trailing slash
 	token      atomic.Pointer[string]
 	http       *http.Client
 	projectIDs sync.Map // GitLab project IDs, by path
@@ -57,7 +57,7 @@ func New(o Options) (*Client, error) {
 		client.http.Transport = o.HTTP.Transport
 	}
 	client.http.Timeout, client.http.CheckRedirect = requestTimeout, func(*http.Request, []*http.Request) error {
-		return http.ErrUseLastResponse // see send
+		return http.ErrUseLastResponse // Client.send follows redirects itself
 	}
 	token, err := client.readToken()
 	if err != nil {

@@ -112,7 +112,7 @@ func TestDo_ClassifiesErrors(t *testing.T) {
 		header map[string]string
 		body   string
 		busy   bool
-		after  time.Duration // at least
+		after  time.Duration // minimum expected retry delay
 		says   string
 	}{
 		{forgeapi.GitHub, 401, nil, `{"message":"Bad credentials"}`, true, 0, "401 Bad credentials"},

@@ -69,7 +69,7 @@ func responseError(r *http.Response, body []byte, token string) error {
 		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return &Busy{Err: e}
 	}
-	if r.StatusCode >= 500 { // may be specific to this request
+	if r.StatusCode >= 500 { // a server error may affect only this request, so do not report the provider as busy
 		return e
 	}
 	return &Refused{Err: e}
@@ -103,7 +103,7 @@ func rateLimitDelay(r *http.Response, message string, now time.Time) (after time
 	if at, err := strconv.ParseInt(reset, 10, 64); err == nil && (spent || r.Header.Get("RateLimit-Remaining") == "0") {
 		return max(time.Unix(at, 0).Sub(now), 0) + time.Second, true
 	}
-	return time.Minute, true // as GitHub advises
+	return time.Minute, true // GitHub recommends waiting a minute if the response gives no delay
 }
 
 // parseBody extracts the error details from a response body. Each provider has its own

@@ -15,9 +15,9 @@ import (
 type MergeRequest struct {
 	Number      int64
 	Title, Text string
-	From, Into  string // branches
+	From, Into  string // source and target branches
 	State       State
-	URL         string // web page
+	URL         string // URL of the merge request's web page
 	Commit      string // merge commit, if the provider reports it
 	// Outdated means that the branch must be recreated on top of Into before it can be merged.
 	Outdated bool
@@ -91,9 +91,9 @@ func (r repoClient) send(ctx context.Context, method string, in any, format stri
 	return out, err
 }
 
-// findFirst returns the field named by number from the first item of a list under the
-// repository. If next is not nil, it decides whether to skip an item and whether to
-// continue.
+// findFirst pages through the repository endpoint list and returns the integer field
+// named number from the first item that is not skipped. If next is not nil, it
+// reports whether to skip an item and whether to keep searching.
 func (r repoClient) findFirst(ctx context.Context, list, number string, next func(Payload) (skip, more bool)) (found int64, err error) {
 	root, err := r.Repository(ctx, r.path)
 	if err != nil {
@@ -154,8 +154,8 @@ func (g gitHubRequests) Close(ctx context.Context, r *MergeRequest) error {
 	return err
 }
 
-// MergeWhenReady merges a ready pull request directly, because GitHub does not allow
-// auto-merge on one.
+// MergeWhenReady implements MergeRequests. It merges a pull request directly if it
+// is already mergeable, because GitHub does not allow auto-merge in that case.
 func (g gitHubRequests) MergeWhenReady(ctx context.Context, r *MergeRequest) (bool, error) {
 	if r.autoMerge || r.status == "" || r.status == "unknown" {
 		return r.autoMerge, nil
@@ -195,7 +195,7 @@ func (g gitHubRequests) enableAutoMerge(ctx context.Context, r *MergeRequest, me
 	}
 	var answer Payload
 	to := g.root.JoinPath("graphql")
-	if g.root.Path != "/" { // self-hosted: /api/v3/ and /api/graphql
+	if g.root.Path != "/" { // a self-hosted server has its REST API at /api/v3/ and GraphQL at /api/graphql
 		to = g.root.JoinPath("..", "graphql")
 	}
 	_, err := g.Client.send(ctx, http.MethodPost, to, object{"query": autoMergeMutation, "variables": variables}, &answer)

@@ -46,7 +46,7 @@ func (g gitLabRequests) MergeWhenReady(ctx context.Context, r *MergeRequest) (bo
 		return false, nil
 	case "mergeable", "can_be_merged":
 	default:
-		in["auto_merge"], in["merge_when_pipeline_succeeds"] = true, true // the latter is for GitLab before 17.11
+		in["auto_merge"], in["merge_when_pipeline_succeeds"] = true, true // GitLab before 17.11 uses merge_when_pipeline_succeeds
 	}
 	if r.autoMerge {
 		return true, nil

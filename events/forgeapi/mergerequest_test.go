@@ -252,7 +252,7 @@ func TestMergeRequest_Lifecycle(t *testing.T) {
 				t.Fatalf("it will merge: %v, %v", done, err)
 			}
 			if get(forgeapi.Open); !done {
-				d.state = "merged" // merged manually
+				d.state = "merged" // simulate a manual merge
 			}
 			d.ready = true
 			if r := get(forgeapi.Merged); r.Commit != "c7" {

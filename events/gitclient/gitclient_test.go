@@ -24,7 +24,7 @@ func TestSSH_KeepsUserSettings(t *testing.T) {
 		{"", "", "", "GIT_SSH_COMMAND=ssh -o BatchMode=yes -o ConnectTimeout=20"},
 		{"ssh -i /keys/deploy", "", "/usr/bin/other", "GIT_SSH_COMMAND=ssh -i /keys/deploy -o BatchMode=yes"},
 		{"/usr/bin/ssh -i /keys/deploy", "", "", "GIT_SSH_COMMAND=/usr/bin/ssh -i /keys/deploy -o BatchMode=yes"},
-		{"plink -batch", "", "", ""}, // git reads it from the configuration
+		{"plink -batch", "", "", ""}, // git reads this command from its own configuration, so no variable is set
 		{"ssh -i /keys/deploy", "ssh -p 22", "", "GIT_SSH_COMMAND=ssh -p 22"},
 		{"", "", "/usr/bin/other", "GIT_SSH=/usr/bin/other"},
 	} {
@@ -63,7 +63,7 @@ func TestTooOld(t *testing.T) {
 func TestRun_ReportsOldGit(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)
-	for _, exit := range []string{"128", "129"} { // a fatal error, and an unknown option
+	for _, exit := range []string{"128", "129"} { // git's exit codes for a fatal error and for an unknown option
 		if err := os.WriteFile(filepath.Join(dir, "git"), []byte("#!/bin/sh\ncase $1 in version) echo git version 2.25.1;; *) exit "+exit+";; esac\n"), 0o700); err != nil {
 			t.Fatal(err)
 		}

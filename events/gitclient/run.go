@@ -14,14 +14,16 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// safetyArgs are passed before every subcommand.
+// safetyArgs are the configuration options that precede every git subcommand. They
+// disable hooks and other features that are unsafe or unwanted in an untrusted
+// repository.
 var safetyArgs = []string{
 	"-c", "protocol.ext.allow=never", "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false", "-c", "core.quotePath=false",
 	"-c", "submodule.recurse=false", "-c", "fetch.recurseSubmodules=false", "-c", "fetch.writeCommitGraph=false",
-	// no background work
+	// Disable garbage collection and maintenance, which would run in the background.
 	"-c", "gc.auto=0", "-c", "maintenance.auto=false",
 	"-c", "init.defaultBranch=main", "-c", "advice.detachedHead=false", "-c", "log.showSignature=false", "-c", "diff.renames=false",
-	// a stalled server must not block the caller until its timeout
+	// Abort stalled transfers, so that they do not block the caller until its timeout.
 	"-c", "http.lowSpeedLimit=1000", "-c", "http.lowSpeedTime=60",
 }
 

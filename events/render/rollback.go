@@ -12,7 +12,7 @@ import (
 type Row struct {
 	Label   string
 	Lines   []Line
-	Caution bool // the reader should consider it before continuing
+	Caution bool // whether the row is a warning to consider before continuing
 }
 
 // Line is one line of a row. Run and At, if set, are shown after the text.

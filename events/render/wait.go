@@ -115,7 +115,7 @@ func describeWait(w *events.WaitReason, c Clock) []string {
 		}
 	case events.WaitUndo:
 		headline = "Rolling back " + target + detail(w.Reason)
-	default: // a kind from a newer server
+	default: // a kind of wait that only a newer server knows
 		headline = w.Summary
 	}
 	return []string{headline}
@@ -135,7 +135,7 @@ func approvalHeadline(w *events.WaitReason) string {
 			roles, unfilled = append(roles, s.Role), append(unfilled, MissingApprovals(s))
 		}
 	}
-	if len(roles) == 0 || !slices.Equal(unfilled, w.Missing) { // more than the quorum is missing
+	if len(roles) == 0 || !slices.Equal(unfilled, w.Missing) { // the approval needs something other than approvers, so list what is missing
 		return "Waiting for approval" + optional(" of ", subject, "") + detail(joinClauses(w.Missing))
 	}
 	headline := "Waiting for " + And(roles) + " to approve" + optional(" ", subject, "")

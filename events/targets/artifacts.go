@@ -36,8 +36,8 @@ func NamedArtifacts(kind string, settings map[string]any, names []string) (why, 
 	return "", ""
 }
 
-// firstUnlisted returns the first name that is not a key of a mapping. A setting
-// that is not a mapping is left to the worker.
+// firstUnlisted returns the first of names that is not a key of mapping. If mapping
+// is not a map, its validation is left to the worker.
 func firstUnlisted(mapping any, names []string) string {
 	listed, ok := mapping.(map[string]any)
 	for _, name := range names {
@@ -74,7 +74,7 @@ func SingleArtifact(kind string, settings map[string]any) bool {
 		return true
 	case "docker":
 		return !hasSetting(settings, "services")
-	case "git": // without at, each image has its own value in the file
+	case "git": // without the "at" setting, each image has its own value in the file
 		return hasSetting(settings, "at") && !hasSetting(settings, "artifacts")
 	}
 	return false

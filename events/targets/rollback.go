@@ -8,13 +8,14 @@ func RollbackStrategy(kind string, settings map[string]any, original string) str
 	case original == "recreate": // two versions may not be able to run together
 		return original
 	case kind == "git", kind == "docker" && hasSetting(settings, "compose"):
-		return "recreate" // their only strategy
+		return "recreate" // these targets support no other strategy
 	case kind == "local", kind == "docker":
 		return "blue-green" // rolling would keep traffic on the bad version until its last instance is replaced
 	case kind == "command" && original == "canary" && !hasSetting(settings, "shift"):
-		return "blue-green" // the target has lost shift; recreate would ask the tool for downtime
+		return "blue-green" // the target no longer has a shift command, and recreate would cause downtime
 	}
-	// A command may not know another strategy. On kubernetes, blue-green needs a
-	// Service, and only canary clears the steps of an Argo Rollout.
+	// Keep the original strategy. A command target may not support another one. On
+	// Kubernetes, blue-green needs a Service, and only canary clears the steps of an
+	// Argo Rollout.
 	return original
 }

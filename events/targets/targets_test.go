@@ -19,7 +19,7 @@ func TestRollbackStrategy(t *testing.T) {
 	for _, c := range []struct {
 		kind     string
 		settings settings
-		want     string // for recreate, rolling, blue-green and canary
+		want     string // expected results for recreate, rolling, blue-green and canary, in that order
 	}{
 		{"local", nil, "recreate blue-green blue-green blue-green"},
 		{"docker", nil, "recreate blue-green blue-green blue-green"},

@@ -155,7 +155,7 @@ func (o *Object) fail(err error) {
 func AppendText(b []byte, s string) []byte {
 	for i := range len(s) {
 		if c := s[i]; c >= utf8.RuneSelf || needsEscape[c] {
-			q, _ := json.Marshal(s) // a string always encodes
+			q, _ := json.Marshal(s) // encoding a string cannot fail
 			return append(b, q...)
 		}
 	}

@@ -29,7 +29,7 @@ import (
 type controlPlane struct {
 	binDir, dir    string
 	url            string
-	tokens         map[string]string // by user
+	tokens         map[string]string // API tokens by user name
 	http           *http.Client
 	supervisor     io.Writer
 	ensureGateways func() error
@@ -188,7 +188,7 @@ func (p *controlPlane) retry(what string, try func(context.Context) error) error
 // logTails returns the end of each log file.
 func (p *controlPlane) logTails() string {
 	var b strings.Builder
-	logs, _ := filepath.Glob(p.filePath("*.log")) // the pattern is valid
+	logs, _ := filepath.Glob(p.filePath("*.log")) // Glob fails only for an invalid pattern
 	for _, log := range logs {
 		text, _ := os.ReadFile(log) // partial logs are still useful
 		fmt.Fprintf(&b, "== %s\n%s\n", filepath.Base(log), text[max(0, len(text)-2000):])
@@ -220,8 +220,8 @@ func (p *controlPlane) callAPI(ctx context.Context, method, path string, body an
 	return nil
 }
 
-// createNamespace creates the named scope and waits for its default service account,
-// which pods need.
+// createNamespace creates a Kubernetes namespace and waits for its default service
+// account, which pods need.
 func (p *controlPlane) createNamespace(ctx context.Context, name string) error {
 	if err := p.callAPI(ctx, "POST", "/api/v1/namespaces", map[string]any{"metadata": map[string]string{"name": name}}); err != nil {
 		return err
@@ -235,7 +235,7 @@ func (p *controlPlane) createNamespace(ctx context.Context, name string) error {
 func (p *controlPlane) deleteNamespace(namespace string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	_ = p.callAPI(ctx, "DELETE", "/api/v1/namespaces/"+namespace, nil) // the whole cluster is discarded after the tests
+	_ = p.callAPI(ctx, "DELETE", "/api/v1/namespaces/"+namespace, nil) // ignore errors, because the whole cluster is discarded after the tests
 }
 
 func (p *controlPlane) writeKubeconfig(path, user, namespace string) error {

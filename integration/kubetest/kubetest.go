@@ -32,7 +32,7 @@ const (
 type Cluster struct {
 	Namespace  string
 	Kubeconfig string // path of an administrator's kubeconfig, set to the namespace
-	Limited    string // the same for the user "penstock", who has only what RBAC grants
+	Limited    string // path of a kubeconfig for the user "penstock", who has only the permissions that RBAC grants
 
 	t     testing.TB
 	plane *controlPlane

@@ -84,7 +84,8 @@ spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]
 	c.Kubectl("wait", "httproute/web", `--for=jsonpath={.status.parents[0].conditions[?(@.type=="ResolvedRefs")].status}=True`, "--timeout=2m")
 }
 
-// The test runs this binary in a child process and kills it.
+// The control plane must be cleaned up even if the test binary is killed. The test
+// runs this binary in a child process and kills it.
 func TestControlPlane_CleansUpAfterKill(t *testing.T) {
 	if os.Getenv("PENSTOCK_KUBETEST_WAITS") != "" {
 		fmt.Println("kubeconfig", kubetest.New(t).Kubeconfig)

@@ -112,7 +112,7 @@ func (p *Provider) handleToken(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	id, secret, _ := r.BasicAuth()
-	secret, _ = url.QueryUnescape(secret) // RFC 6749, 2.3.1
+	secret, _ = url.QueryUnescape(secret) // client secrets are URL-encoded (RFC 6749, section 2.3.1)
 	code := r.FormValue("code")
 	if r.FormValue("grant_type") == "urn:ietf:params:oauth:grant-type:device_code" {
 		code = r.FormValue("device_code")
@@ -132,7 +132,7 @@ func (p *Provider) handleToken(w http.ResponseWriter, r *http.Request) {
 	}
 	claims := map[string]any{"iss": p.URL, "aud": Client, "nonce": q.Get("nonce"), "iat": time.Now().Unix(), "exp": time.Now().Add(time.Hour).Unix()}
 	maps.Copy(claims, p.userClaims)
-	body, _ := json.Marshal(claims) // strings and numbers always encode
+	body, _ := json.Marshal(claims) // encoding strings and numbers cannot fail
 	signed := base64URL([]byte(`{"alg":"RS256","kid":"1"}`)) + "." + base64URL(body)
 	sum := sha256.Sum256([]byte(signed))
 	signature, err := rsa.SignPKCS1v15(rand.Reader, p.key, crypto.SHA256, sum[:])

@@ -52,7 +52,7 @@ func Holds(t testing.TB, name, part, text string, update bool) {
 		return
 	}
 	if !update {
-		dir, _ := filepath.Rel(root, here) // both are absolute
+		dir, _ := filepath.Rel(root, here) // Rel cannot fail, because both paths are absolute
 		test, _, _ := strings.Cut(t.Name(), "/")
 		t.Errorf("%s is not what the code has (-page +code); go test ./%s -run %s -update writes it:\n%s",
 			name, filepath.ToSlash(dir), test, cmp.Diff(strings.Split(have, "\n"), strings.Split(text, "\n")))

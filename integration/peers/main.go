@@ -44,11 +44,12 @@ const (
 	queue            = "bench"
 	rounds           = 5
 
-	// On two cores, 4 or 512 shards and 50 connections were not clearly faster.
+	// Temporal's shard count and database connection limit. On two cores, using 4 or 512
+	// shards or 50 connections was not clearly faster.
 	shards      = 64
 	connections = 20
 
-	measureDuration = 10 * time.Second // length of a measurement; the warmup adds a quarter of it
+	measureDuration = 10 * time.Second // length of one measurement; the warmup before it takes a quarter as long
 )
 
 func main() {
@@ -144,7 +145,8 @@ func startTemporal(ctx context.Context, socket string) (*temporalServer, error) 
 	return p, w.Start()
 }
 
-// noopActivity is the benchmark's task.
+// noopActivity is the Temporal activity that the benchmark runs as its task. It does
+// nothing.
 func noopActivity(context.Context) error { return nil }
 
 // runWorkflow is the benchmark's workflow. A round trip ends when the workflow

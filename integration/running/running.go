@@ -24,7 +24,7 @@ func Engine(t testing.TB, o engine.Options) *engine.Engine {
 	select {
 	case <-e.Ready():
 	case err := <-ended:
-		ended <- nil // the error is reported here, so the cleanup gets nil
+		ended <- nil // give the cleanup a nil error, so that the failure is reported only once
 		t.Fatalf("the engine: %v", err)
 	case <-time.After(time.Minute):
 		t.Fatal("the engine does not get ready")

@@ -341,7 +341,7 @@ func TestUnknownAuthorsAreLeftOut(t *testing.T) {
 	}
 }
 
-// cancelOnOutput ends a context when something has been written.
+// cancelOnOutput is a writer that cancels a context when it receives output.
 type cancelOnOutput struct {
 	workertest.Output
 	cancel func()

@@ -104,7 +104,7 @@ func (d *dockerBuilder) query(ctx context.Context, args ...string) (string, erro
 // build builds and pushes the image and returns its digest.
 func (d *dockerBuilder) build(ctx context.Context, to registry.Reference, platforms []string, labels map[string]string) (digest string, err error) {
 	args, metadataFile := []string{"docker", "build"}, filepath.Join(d.job.Dir, "image.json")
-	if len(platforms) > 1 { // an engine may be unable to store a multi-platform image
+	if len(platforms) > 1 { // the Docker engine may be unable to store a multi-platform image
 		args = []string{"docker", "buildx", "build", "--push", "--metadata-file", metadataFile}
 	}
 	args = append(args, "--file", d.file, "--tag", to.String())

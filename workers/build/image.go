@@ -94,7 +94,7 @@ func labelsOf(in inputs, src *gitsrc.Checkout) map[string]string {
 	if src.Tag != "" {
 		labels["org.opencontainers.image.version"] = src.Tag
 	}
-	if u, err := url.Parse(in.Repository); err == nil && u.Host != "" { // not a path on this worker
+	if u, err := url.Parse(in.Repository); err == nil && u.Host != "" { // label only remote repositories, not local paths on this worker
 		u.User = nil
 		labels["org.opencontainers.image.source"] = u.String()
 	}
@@ -121,7 +121,7 @@ func (h *handler) pack(ctx context.Context, job *workers.Job, in inputs, src *gi
 	}
 	var programs []registry.Program
 	for i, platform := range platforms {
-		at, _ := v1.ParsePlatform(platform) // validated by targetReference
+		at, _ := v1.ParsePlatform(platform) // targetReference has already validated the platform
 		platformPlan := p
 		platformPlan.env = append(slices.Clone(p.env), "GOOS="+at.OS, "GOARCH="+at.Architecture, "CGO_ENABLED=0")
 		job.Progress("building for " + platform)

@@ -94,7 +94,7 @@ func (h *handler) mainPackage(ctx context.Context, p plan) (string, error) {
 			continue
 		}
 		if f[1] == f[2] {
-			return f[3], nil // at the root of the module
+			return f[3], nil // prefer a main package at the root of the module
 		}
 		mains = append(mains, f[3])
 	}

@@ -24,7 +24,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/gomod"
 )
 
-// product is an artifact and where it came from.
+// product describes a built artifact and its source, as input for its SBOM.
 type product struct {
 	name, digest, commit string
 	file                 *os.File // the program; nil if unavailable
@@ -90,7 +90,7 @@ func library(kind, name, version string, properties ...cdx.Property) cdx.Compone
 func purl(kind, name, version string) string {
 	namespace, base := path.Split(name)
 	u := packageurl.NewPackageURL(kind, strings.TrimSuffix(namespace, "/"), base, version, nil, "")
-	u.Normalize() // on an invalid package name, it fails and leaves u unchanged
+	u.Normalize() // ignore the error: an invalid package name leaves u unchanged
 	return u.ToString()
 }
 
@@ -99,7 +99,7 @@ func purl(kind, name, version string) string {
 func fromBinary(info *debug.BuildInfo) []cdx.Component {
 	parts := fromModules(info.Deps)
 	if v, ok := strings.CutPrefix(info.GoVersion, "go"); ok {
-		version, _, _ := strings.Cut(v, " ") // drop the list of experiments
+		version, _, _ := strings.Cut(v, " ") // drop the GOEXPERIMENT list that may follow the Go version
 		parts = append(parts, library(packageurl.TypeGolang, "stdlib", version))
 	}
 	return parts
@@ -152,7 +152,7 @@ func fromPackageLock(b []byte) []cdx.Component {
 	}
 	for place, p := range lock.Packages {
 		i := strings.LastIndex(place, "node_modules/")
-		if i < 0 || p.Link || p.Version == "" { // the project itself, or a part of it
+		if i < 0 || p.Link || p.Version == "" { // skip the project itself and its linked packages
 			continue
 		}
 		name := cmp.Or(p.Name, place[i+len("node_modules/"):]) // Name is set for an aliased package

@@ -68,7 +68,7 @@ func (Handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	var tail proc.Tail
 	last := &proc.LastLine{}
 	err = proc.Run(ctx, proc.Command{Args: in.Run, Dir: dir,
-		Env:    proc.Env(append(env, exec.Variables(&job.Task)...)...), // last, so that a workflow cannot override them
+		Env:    proc.Env(append(env, exec.Variables(&job.Task)...)...), // task variables come last, so that a workflow cannot override them
 		Stdout: io.MultiWriter(job.Stdout, &tail, last), Stderr: io.MultiWriter(job.Stderr, &tail)})
 	return buildResult(ctx, err, last, &tail)
 }

@@ -153,7 +153,7 @@ func git(t *testing.T, dir string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// cancelOn ends a context when something is written to it.
+// cancelOn is a writer that cancels a context when it receives output.
 type cancelOn struct{ cancel func() }
 
 func (c cancelOn) Write(p []byte) (int, error) { c.cancel(); return len(p), nil }

@@ -37,11 +37,11 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// Error codes.
+// Error codes of failed tasks.
 const (
 	CodeStartFailed = kind.StartFailed // the command could not be started on this worker
-	CodeBadResult   = "bad_result"     // its output is not a valid result
-	CodeKilled      = kind.Killed      // it was killed by a signal that the worker did not send
+	CodeBadResult   = "bad_result"     // the command's output is not a valid result
+	CodeKilled      = kind.Killed      // the command was killed by a signal that the worker did not send
 )
 
 // maxResult is the maximum size of a command's result, in bytes.
@@ -53,7 +53,7 @@ type Handler struct {
 	// Env lists additional variables for the command: "NAME=value", or "NAME" to
 	// inherit the worker's value.
 	Env   []string
-	Grace time.Duration // between SIGTERM and SIGKILL; proc.DefaultGrace when 0
+	Grace time.Duration // time between SIGTERM and SIGKILL; proc.DefaultGrace when 0
 }
 
 var _ workers.Handler = Handler{}
@@ -72,7 +72,7 @@ func (h Handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	case err == nil:
 	case ctx.Err() != nil:
 		return workers.Interrupted(ctx)
-	case failed.Code == secret.CodeNotAllowed: // the program may resolve the task's references itself
+	case failed.Code == secret.CodeNotAllowed: // not fatal, because the program may resolve the secret references itself
 		fmt.Fprintf(job.Note, "%s; the program receives only the secret references in its task, not their values\n", failed.Message)
 	default:
 		return events.Result{Outcome: events.Failed, Error: failed}

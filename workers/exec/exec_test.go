@@ -131,7 +131,7 @@ func TestSecretsOfTheEnvironmentAreVariables(t *testing.T) {
 	t.Setenv("TEST_DSN", "postgres://db")
 	for reference, want := range map[string]any{
 		"env:TEST_DSN":   "postgres://db",
-		"file:/not/open": "", // the program may know how to read it
+		"file:/not/open": "", // the worker may not read this file, but the task still runs
 	} {
 		job := workertest.New(t, nil)
 		job.Environment = &events.TaskEnvironment{Name: "staging", Secrets: map[string]string{"db": reference}}

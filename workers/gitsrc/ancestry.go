@@ -17,8 +17,9 @@ import (
 const (
 	// maxCompared is how many deployed commits are compared with the built one.
 	maxCompared = 50
-	// defaultTimedCommits is how many commit times are reported when no deployed
-	// commit says which commits are new. They connect this build to earlier ones.
+	// defaultTimedCommits is how many commit times are reported when there is no
+	// deployed commit to determine which commits are new. The times link this build to
+	// earlier builds.
 	defaultTimedCommits = 32
 	// ancestryFetchTimeout limits each fetch that is made only for the ancestry.
 	ancestryFetchTimeout = time.Minute
@@ -60,7 +61,7 @@ func (g *git) fetchCommitGraph(ctx context.Context, dir, commit string) (*git, e
 		ctx, cancel := context.WithTimeout(ctx, ancestryFetchTimeout)
 		defer cancel()
 		args := []string{"fetch", "--quiet", "--no-tags", "--filter=" + filter, "--depth=" + depth}
-		if filepath.IsAbs(g.repository) || strings.HasPrefix(g.repository, "file:") { // filters are off by default
+		if filepath.IsAbs(g.repository) || strings.HasPrefix(g.repository, "file:") { // a local upload-pack disables filters by default
 			args = append(args, "--upload-pack=git -c uploadpack.allowFilter=true upload-pack")
 		}
 		_, err := scratch.run(ctx, append(args, "--", "origin", commit)...)
@@ -68,7 +69,7 @@ func (g *git) fetchCommitGraph(ctx context.Context, dir, commit string) (*git, e
 	}
 	filter, depth := "tree:0", strconv.Itoa(events.MaxAncestors+1)
 	err := fetch(filter, depth)
-	if _, rejected := errors.AsType[*Error](err); rejected { // some servers allow only this filter
+	if _, rejected := errors.AsType[*Error](err); rejected { // retry with blob:none, the only filter that some servers allow
 		filter = "blob:none"
 		err = fetch(filter, depth)
 	}
@@ -105,7 +106,7 @@ func (g *git) listAncestors(ctx context.Context, c *Checkout, deployed []string)
 	deployed = slices.DeleteFunc(slices.Clone(deployed), isZeroCommit)
 	for _, name := range deployed[:min(len(deployed), maxCompared)] {
 		other, resolveErr := g.resolveCommit(ctx, name)
-		if resolveErr != nil { // after a force push, for example
+		if resolveErr != nil { // the deployed commit may no longer exist, for example after a force push
 			fmt.Fprintf(g.note, "cannot compare %s with %s: %v\n", short(c.Commit), name, resolveErr)
 			continue
 		}
@@ -148,7 +149,7 @@ func (g *git) newestCommits(ctx context.Context, commit string) ([]graphCommit, 
 			return nil, fmt.Errorf("cannot parse git rev-list output %q", line)
 		}
 		seconds, err := strconv.ParseInt(fields[0], 10, 40)
-		if err != nil { // a commit can claim any time
+		if err != nil { // commit times are untrusted and may be out of range
 			seconds = 0
 		}
 		commits = append(commits, graphCommit{name: fields[1], time: seconds, parents: fields[2:]})
@@ -159,7 +160,7 @@ func (g *git) newestCommits(ctx context.Context, commit string) ([]graphCommit, 
 	return commits, nil
 }
 
-// commitTimes describes the first n of commits.
+// commitTimes returns the committer times of the first n commits.
 func commitTimes(commits []graphCommit, n int) *events.CommitTimes {
 	times := &events.CommitTimes{}
 	for _, commit := range commits[:n] {
@@ -172,8 +173,8 @@ func commitTimes(commits []graphCommit, n int) *events.CommitTimes {
 	return times
 }
 
-// resolveCommit returns the full name of a commit, tag or branch, and fetches its
-// history unless that was done for the authors.
+// resolveCommit returns the full hash for a commit, tag or branch name. It fetches
+// the commit's history unless that was already fetched to find the authors.
 func (g *git) resolveCommit(ctx context.Context, name string) (string, error) {
 	object, _, err := g.resolveName(name)
 	if err != nil {
@@ -200,7 +201,8 @@ func (g *git) compareCommits(ctx context.Context, c *Checkout, other string) (ad
 	if err != nil {
 		return nil, err
 	}
-	// The ranges are only estimates if commit times are out of order; merge-base is exact.
+	// Use merge-base, which is exact. Revision ranges are only estimates if commit times
+	// are out of order.
 	bases, err := g.mergeBases(ctx, c.Commit, other)
 	switch a := c.Ancestry; {
 	case err != nil || other == c.Commit:

@@ -31,7 +31,8 @@ func checkAncestry(t *testing.T, r gitsrc.Request, want events.CommitAncestry) *
 	return c
 }
 
-// newestAncestors asks git itself for the expected list.
+// newestAncestors returns the expected list of a commit's newest ancestors, as
+// computed by git itself.
 func newestAncestors(r *workertest.Repo, commit string) string {
 	return abbreviated(strings.Fields(r.Git("rev-list", "--date-order", "--skip=1", "--max-count=256", commit))...)
 }
@@ -106,7 +107,8 @@ func TestAncestry_LongHistory(t *testing.T) {
 
 	complete := events.CommitAncestry{Ancestors: ancestors, Depth: 300}
 	checkAncestry(t, gitsrc.Request{Repository: r.Dir, Commit: "main"}, complete)
-	// Without filters, the whole history would come with all of its files.
+	// This server does not support filters, so a full fetch would download every file.
+	// The ancestry therefore has no depth.
 	checkAncestry(t, gitsrc.Request{Repository: url, Commit: "main"}, events.CommitAncestry{Ancestors: ancestors})
 	r.Git("config", "uploadpack.allowFilter", "true")
 	checkAncestry(t, gitsrc.Request{Repository: url, Commit: "main"}, complete)

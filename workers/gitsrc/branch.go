@@ -32,7 +32,7 @@ type Branch struct {
 	Tip  string // the newest commit, as of the last Fetch
 	git  *git
 
-	siblings *git // holds the branches from Beside; nil until its first call
+	siblings *git // scratch repository for the branches that Beside returns; nil until its first call
 }
 
 // OpenBranch fetches the tip of r.Branch, or of the default branch if r.Branch
@@ -182,7 +182,7 @@ func (b *Branch) CommitFiles(ctx context.Context, author *mail.Address, message 
 		}
 	}
 	args := []string{"commit-tree", "-p", b.Tip, "-m", message}
-	if sign, _ := g.run(ctx, "config", "--type=bool", "--get", "commit.gpgSign"); strings.TrimSpace(sign) == "true" { // commit-tree ignores this setting
+	if sign, _ := g.run(ctx, "config", "--type=bool", "--get", "commit.gpgSign"); strings.TrimSpace(sign) == "true" { // commit-tree ignores commit.gpgSign, so pass -S explicitly
 		args = append(args, "-S")
 	}
 	out, err := g.run(ctx, append(args, tree)...)

@@ -36,8 +36,8 @@ func (b *Branch) Beside(ctx context.Context, folder string) (list []*Branch, err
 }
 
 // Put force-pushes a commit made by Commit to another branch, provided that the
-// branch's tip is still old. An empty old means that the branch must not exist,
-// and an empty commit deletes it.
+// branch's tip still equals old. An empty old means that the branch must not exist,
+// and an empty commit deletes the branch.
 func (b *Branch) Put(ctx context.Context, branch, old, commit string) error {
 	ref := heads + branch
 	_, err := b.git.run(ctx, "push", "--quiet", "--no-follow-tags", "--recurse-submodules=no", "--force-with-lease="+ref+":"+old, "--", "origin", commit+":"+ref)

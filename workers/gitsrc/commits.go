@@ -15,15 +15,15 @@ import (
 // Limits on the reported list of new commits.
 const (
 	maxListed  = 50
-	maxSince   = 20  // deployed commits
-	maxSubject = 100 // characters
+	maxSince   = 20  // deployed commits to compare against
+	maxSubject = 100 // characters in a commit subject
 )
 
 // listNewCommits returns details of the commits that are new relative to since,
 // or of all commits if since is empty.
 func (g *git) listNewCommits(ctx context.Context, commit string, since []string) (*events.CommitHistory, error) {
 	h := &events.CommitHistory{Commits: []events.HistoryCommit{}, Since: map[string]events.HistorySince{}}
-	var bases []string // one merge base per baseline
+	var bases []string // one merge base for each commit in since
 	for _, s := range since[:min(len(since), maxSince)] {
 		common, err := g.mergeBases(ctx, s, commit)
 		if err != nil {
@@ -38,7 +38,7 @@ func (g *git) listNewCommits(ctx context.Context, commit string, since []string)
 			bases = append(bases, common[0])
 		}
 	}
-	var known []string // commits that every baseline has
+	var known []string // ancestors that all commits in since share
 	if len(bases) > 0 && len(bases) == len(since) {
 		var err error
 		if known, err = g.mergeBases(ctx, append([]string{"--octopus"}, bases...)...); err != nil {

@@ -24,7 +24,8 @@ func (c *Checkout) Facts() map[string]any {
 	if reason := cmp.Or(c.Unknown, c.Whole); reason != "" {
 		facts["authorsReason"] = reason
 	}
-	// In priority order: each fact gets the space that the earlier ones leave.
+	// Add the facts in priority order, because each one gets only the space that the
+	// earlier ones leave.
 	if c.Ancestry != nil {
 		addAncestry(facts, *c.Ancestry)
 	}
@@ -41,7 +42,8 @@ func (c *Checkout) Facts() map[string]any {
 // result with more than 16 KiB of facts is rejected.
 const maxFactsSize = 15 << 10
 
-// addHistory adds as much of the history as fits.
+// addHistory adds as much of the commit history to facts as fits within
+// maxFactsSize.
 func addHistory(facts map[string]any, h events.CommitHistory) {
 	for ; len(h.Commits) > 0; h.Commits, h.More = h.Commits[:len(h.Commits)-1], true {
 		for i := range h.Commits {
@@ -57,14 +59,16 @@ func addHistory(facts map[string]any, h events.CommitHistory) {
 	}
 }
 
-// addAncestry adds the ancestry with as many ancestors as fit.
+// addAncestry adds the ancestry to facts, with as many ancestors as fit within
+// maxFactsSize.
 func addAncestry(facts map[string]any, a events.CommitAncestry) {
 	for !addFact(facts, events.FactAncestry, a) && a.Ancestors != "" {
 		a.Ancestors = a.Ancestors[:len(a.Ancestors)/events.AncestorDigits/2*events.AncestorDigits]
 	}
 }
 
-// addFact adds a value as plain JSON and reports whether it fits.
+// addFact adds a value to facts as plain JSON and reports whether it fits within
+// maxFactsSize.
 func addFact(facts map[string]any, name string, value any) bool {
 	var plain any
 	p, err := json.Marshal(value)

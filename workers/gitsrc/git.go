@@ -14,7 +14,7 @@ import (
 	"github.com/penstock-cd/penstock/events/gitclient"
 )
 
-// git runs git in one checkout.
+// git runs Git commands in one local repository.
 type git struct {
 	dir        string
 	repository string
@@ -26,7 +26,8 @@ type git struct {
 	fetched map[string]fetchResult
 }
 
-// fetchResult is the commit that an object name resolved to, or why it did not.
+// fetchResult holds the commit that an object name resolved to, or the error from
+// resolving it.
 type fetchResult struct {
 	commit string
 	err    error
@@ -104,7 +105,7 @@ func (g *git) cloneError(err error) error {
 	if unusable, ok := errors.AsType[*gitclient.UnusableError](err); ok {
 		return &Error{Code: CodeGitMissing, Message: unusable.Error()}
 	}
-	if _, ok := errors.AsType[*gitclient.Error](err); !ok { // nil, or the context has ended
+	if _, ok := errors.AsType[*gitclient.Error](err); !ok { // err is nil or a context error, so return it unchanged
 		return err
 	}
 	return &Error{Code: CodeCloneFailed, Retryable: !isPermanent(err), Message: fmt.Sprintf("cannot fetch repository %s: %v", gitclient.Redact(g.repository), err)}

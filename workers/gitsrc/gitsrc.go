@@ -64,7 +64,7 @@ type Request struct {
 type Checkout struct {
 	Dir     string
 	Commit  string // full hash
-	Subject string // first line of its message
+	Subject string // first line of the commit message
 	// Branch and Tag are the branch and tag of Commit; see git.locate. They are
 	// empty if none of the checked branches contains it, or if it has no tag.
 	// Located is false if the repository could not be queried.
@@ -85,8 +85,8 @@ type Checkout struct {
 	// or Running contains events.NoCommit or a commit that no longer exists.
 	Whole   string
 	Commits int // number of new commits
-	// History has details of the newest of them. It is nil if Since and Running are
-	// empty or Unknown is set.
+	// History has details of the newest of the new commits. It is nil if Since and
+	// Running are empty or Unknown is set.
 	History *events.CommitHistory
 	// Ancestry orders Commit against other commits, and Times has the times of the new
 	// commits. They are nil unless they were requested and could be read.

@@ -111,14 +111,14 @@ func TestTheBranchAndTagOfACommitAreFound(t *testing.T) {
 	r.Git("tag", "weekly", commits[0])
 	r.Git("tag", "main", commits[2]) // a tag with the branch's name must not be mistaken for the branch
 	for _, tc := range []struct{ commit, wanted, branch, tag string }{
-		{commits[0], "", "main", "v1.10.0"}, // main has moved on
+		{commits[0], "", "main", "v1.10.0"}, // the commit is on main but is no longer its tip
 		{"v1", "", "main", "v1"},
 		{commits[1], "", "main", ""},
 		{commits[2], "", "topic", "main"},
 		{"main", "", "topic", "main"},
 		{"refs/heads/main", "", "main", ""},
 		{"topic", "", "topic", "main"},
-		{commits[1], "topic", "topic", ""}, // topic branches off here
+		{commits[1], "topic", "topic", ""}, // the commit from which topic branched off
 		{commits[0], "refs/heads/topic", "topic", "v1.10.0"},
 	} {
 		c := mustClone(t, gitsrc.Request{Repository: "file://" + r.Dir, Commit: tc.commit, Branch: tc.wanted})
@@ -317,7 +317,7 @@ func TestClone_NetworkFailureIsRetryable(t *testing.T) {
 func TestClone_SSHNeverPrompts(t *testing.T) {
 	r, commits := sampleRepo(t)
 	dir := t.TempDir()
-	ssh := filepath.Join(dir, "ssh") // runs the command that a server would run
+	ssh := filepath.Join(dir, "ssh") // a fake ssh that runs the remote command locally
 	script := "#!/bin/sh\necho \"$@\" >>" + dir + "/calls\nfor last; do :; done\nexec sh -c \"$last\"\n"
 	if err := os.WriteFile(ssh, []byte(script), 0o700); err != nil {
 		t.Fatal(err)

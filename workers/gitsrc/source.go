@@ -19,7 +19,8 @@ var (
 	scpForm    = regexp.MustCompile(`^[^-/:@][^/:@]*@[^-/:@][^/:@]*:[^-]`) // user@host:path
 )
 
-// checkRepository accepts the forms that the package comment lists.
+// checkRepository returns an error unless repository has one of the forms listed in
+// the package comment.
 func checkRepository(repository string) error {
 	shown := gitclient.Redact(repository)
 	switch {
@@ -45,7 +46,8 @@ func checkRepository(repository string) error {
 	return badSource("repository %q is neither an absolute path nor a URL; use /path/to/repo, https://…, ssh://… or user@host:path", shown)
 }
 
-// checkName accepts what may be the name of a commit, tag or branch.
+// checkName returns an error unless name is a valid name for a commit, tag or
+// branch.
 func checkName(name string) error {
 	if !gitclient.IsName(name) {
 		return badSource("commit %q is not a valid commit, tag or branch name", name)

@@ -65,7 +65,7 @@ func TestATagBecomesADigest(t *testing.T) {
 	if got := runHandler(t, map[string]any{"image": name + ":1.4"}); got.Error != nil || !cmp.Equal(got.Outputs["platforms"], []string{}) {
 		t.Errorf("%v %v", got.Outputs, got.Error)
 	}
-	for image, tag := range map[string]string{name + "@" + digest: "", name + ":1.4@" + digest: ""} { // the tag now points to another image
+	for image, tag := range map[string]string{name + "@" + digest: "", name + ":1.4@" + digest: ""} { // tag 1.4 now points to another image, so the result has no tag
 		if got := runHandler(t, map[string]any{"image": image}); got.Error != nil || got.Outputs["digest"] != digest || got.Outputs["tag"] != tag {
 			t.Errorf("%s: %v %v", image, got.Outputs, got.Error)
 		}

@@ -21,20 +21,20 @@ func runeUnits(rune) int { return 1 }
 // serviceLimits lists the services that reject messages over a certain length.
 var serviceLimits = map[string]limits{
 	"slack":      {4000, 36000, runeUnits},
-	"mattermost": {1000, 15000, runeUnits}, // 16383 combined
+	"mattermost": {1000, 15000, runeUnits}, // the limit is 16383 for title and text combined
 	"rocketchat": {0, 5000, runeUnits},
-	"discord":    {256, 5700, utf16.RuneLen}, // 6000 combined
-	"telegram":   {256, 3800, utf16.RuneLen}, // 4096 combined
+	"discord":    {256, 5700, utf16.RuneLen}, // the limit is 6000 for title and text combined
+	"telegram":   {256, 3800, utf16.RuneLen}, // the limit is 4096 for title and text combined
 	"pushover":   {250, 1024, runeUnits},
 	"ntfy":       {250, 4096, utf8.RuneLen},
 	"lark":       {250, 4096, utf8.RuneLen},
 	"wecom":      {0, 4096, utf8.RuneLen},
-	"zulip":      {60, 9900, utf8.RuneLen}, // a title may be the topic
+	"zulip":      {60, 9900, utf8.RuneLen}, // the title may be used as the topic, which is short
 	"opsgenie":   {130, 15000, runeUnits},
-	"twilio":     {160, 1400, utf16.RuneLen}, // 1600 combined
+	"twilio":     {160, 1400, utf16.RuneLen}, // the limit is 1600 for title and text combined
 	"googlechat": {0, 30000, utf8.RuneLen},
-	"teams":      {250, 24000, utf8.RuneLen}, // 28 KB for the request
-	"matrix":     {250, 60000, utf8.RuneLen}, // 64 KiB for the event
+	"teams":      {250, 24000, utf8.RuneLen}, // the limit is 28 KB for the whole request
+	"matrix":     {250, 60000, utf8.RuneLen}, // the limit is 64 KiB for the whole event
 }
 
 // truncateKeepingLink truncates text to length, preserving a link on its last line.
@@ -131,7 +131,7 @@ var servicesWithoutTitle = map[string]bool{"pagerduty": true, "notifiarr": true,
 
 // formatMessage adapts the title and text to the limits and markup of the target's service.
 func (t target) formatMessage(m message) message {
-	hook := t.dialect != t.service // a chat webhook reads only the text
+	hook := t.dialect != t.service // a chat webhook ignores the title field
 	if m.title != "" && (hook || servicesWithoutTitle[t.service]) {
 		if !strings.Contains(m.text, m.title) {
 			m.text = strings.TrimSpace(m.title + "\n\n" + m.text)

@@ -185,7 +185,8 @@ func TestNotify_DoesNotResendUnconfirmedMessage(t *testing.T) {
 	}
 	for name, answer := range answers {
 		t.Run(name, func(t *testing.T) {
-			// A busy machine may need more time to send the message at all.
+			// Retry with longer timeouts, because on a busy machine the attempt may time out
+			// before the message is sent.
 			for timeout := 50 * time.Millisecond; timeout < time.Minute; timeout *= 2 {
 				var got atomic.Int32
 				s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -92,7 +92,8 @@ func TestGuard_AllowsOnlyPublicAddresses(t *testing.T) {
 		}
 	}
 	for _, url := range []string{"https://2130706433/", "https://0177.0.0.1/", "https://0x7f.1/"} {
-		// The resolver decides whether these are names or addresses.
+		// The resolver may treat these hosts as names or as IP addresses, so accept any
+		// error.
 		if r, _ := runNotify(t, notify.Options{Backoff: localOptions.Backoff, Attempts: 1}, map[string]any{"channel": "c", "url": url, "text": "x"}); r.Error == nil {
 			t.Errorf("%s was called", url)
 		}

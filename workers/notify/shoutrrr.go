@@ -36,7 +36,7 @@ func (t target) sendShoutrrr(ctx context.Context, g *guard, m message) *failure 
 	}
 	trip := &attemptTransport{ctx: ctx, guard: g, failFast: retriesInternally[t.service], failed: make(chan struct{})}
 	if t.service == "matrix" {
-		trip.sendMethod = http.MethodPut // earlier requests log in and join rooms
+		trip.sendMethod = http.MethodPut // only the PUT carries the message; earlier requests log in and join rooms
 	}
 	done := make(chan error, 1)
 	go func() { done <- t.callService(ctx, trip, m) }()

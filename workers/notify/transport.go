@@ -31,7 +31,7 @@ type attemptTransport struct {
 	sendMethod string      // HTTP method of requests that carry the message; "" means any but GET
 
 	failFast bool          // the first failure ends the attempt, even if the library retries
-	failed   chan struct{} // closed at that failure
+	failed   chan struct{} // closed at the first failure if failFast is set
 
 	mu          sync.Mutex
 	lastOutcome requestOutcome
@@ -42,7 +42,7 @@ type attemptTransport struct {
 type requestOutcome struct {
 	host       string
 	status     int
-	retryAfter time.Duration // Retry-After
+	retryAfter time.Duration // the delay that the service requested, as in Retry-After
 	sent       bool          // the request carried the message and was fully written
 	err        error
 	denied     string

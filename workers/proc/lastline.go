@@ -18,7 +18,7 @@ type LastLine struct {
 	skip    bool   // the current line is too long
 }
 
-// Write never fails.
+// Write implements io.Writer. It never fails.
 func (l *LastLine) Write(p []byte) (int, error) {
 	for part := range bytes.Lines(p) {
 		if !l.skip {

@@ -18,12 +18,12 @@ func dieWithParent(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGKILL }
 func hasRunningMember(group int) bool {
 	stats, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil || len(stats) == 0 {
-		return true // no /proc, so trust the signal check
+		return true // without /proc, assume that the group is running, because it accepts signals
 	}
 	for _, file := range stats {
 		stat, err := os.ReadFile(file)
 		if err != nil {
-			continue // exited in the meantime
+			continue // the process exited after it was listed
 		}
 		// The format is "pid (name) state parent group …"; name can contain anything.
 		fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
@@ -57,7 +57,7 @@ func pidsWithEnv(entry []byte) (pids []int) {
 	for _, file := range files {
 		environ, err := os.ReadFile(file)
 		if err != nil {
-			continue // exited in the meantime, or owned by another user
+			continue // the process has exited or belongs to another user
 		}
 		pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
 		for v := range bytes.SplitSeq(environ, []byte{0}) {

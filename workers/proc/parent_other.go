@@ -6,7 +6,8 @@ import "syscall"
 
 func dieWithParent(*syscall.SysProcAttr) {}
 
-// hasRunningMember trusts the signal check, which found the group.
+// hasRunningMember always returns true. The caller has already found that the group
+// accepts signals, and this platform has no more precise check.
 func hasRunningMember(int) bool { return true }
 
 // Sweep does nothing, because it can read a process's environment only on

@@ -46,8 +46,8 @@ type Command struct {
 	Args   []string  // the program, looked up in PATH of Env, and its arguments
 	Dir    string    // the working directory; required
 	Env    []string  // the complete environment, "NAME=value"; later entries take precedence
-	Stdin  io.Reader // nil is empty
-	Stdout io.Writer // nil discards; one Write at a time
+	Stdin  io.Reader // nil means no input
+	Stdout io.Writer // nil discards the output; Write is never called concurrently
 	Stderr io.Writer // may be the same as Stdout if that is safe for concurrent use
 	// Grace overrides DefaultGrace. A negative value kills immediately.
 	Grace time.Duration
@@ -104,7 +104,7 @@ func Run(ctx context.Context, c Command) error {
 	cmd := &exec.Cmd{Path: path, Args: c.Args, Dir: c.Dir, Env: withTraceEnv(ctx, c.Env), Stdin: c.Stdin,
 		Stdout: out.stdout.w, Stderr: out.stderr.w, WaitDelay: outputGrace}
 	if cmd.Env == nil {
-		cmd.Env = []string{} // nil would inherit
+		cmd.Env = []string{} // a nil Env would inherit the worker's environment
 	}
 	setProcessGroup(cmd)
 	return supervise(ctx, cmd, out, c)
@@ -163,7 +163,7 @@ func stopGroup(group int, grace time.Duration, exited <-chan error) {
 	if grace > 0 {
 		terminateGroup(group)
 		select {
-		case <-exited: // the others are cleaning up; a second signal would make some of them abort
+		case <-exited: // the leader exited; do not signal again, which would make some processes abort their cleanup
 			waitOrKill(group, time.Until(deadline))
 			return
 		case <-time.After(grace):
@@ -213,7 +213,7 @@ func (c Command) grace() time.Duration {
 }
 
 func exitError(program string, cmd *exec.Cmd, err error) error {
-	if err == nil || cmd.ProcessState.Success() { // on success, err can only be about unread stdin
+	if err == nil || cmd.ProcessState.Success() { // if the command succeeded, err only means that it did not read all of stdin
 		return nil
 	}
 	return &ExitError{Program: program, Code: cmd.ProcessState.ExitCode(), Signal: signalName(cmd.ProcessState)}
@@ -225,8 +225,8 @@ func lookPath(c Command) (string, error) {
 	program := c.Args[0]
 	switch {
 	case filepath.Base(program) != program:
-		return program, nil // a path: exec resolves it from Dir
-	case runtime.GOOS == "windows": // has its own lookup rules, including PATHEXT
+		return program, nil // program is already a path, which exec resolves from Dir
+	case runtime.GOOS == "windows": // Windows has its own lookup rules, including PATHEXT
 		return exec.LookPath(program)
 	}
 	var path string
@@ -275,7 +275,8 @@ func newOutput(stdout, stderr io.Writer) (*output, error) {
 	return o, nil
 }
 
-// startCopying starts copying, once the command holds the write ends.
+// startCopying starts copying the command's output. Call it after the command has
+// inherited the write ends of the pipes.
 func (o *output) startCopying() {
 	for _, p := range []*pipe{&o.stdout, &o.stderr} {
 		p.w.Close()

@@ -18,7 +18,7 @@ type Tail struct {
 	buf []byte
 }
 
-// Write never fails.
+// Write implements io.Writer. It never fails.
 func (t *Tail) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -149,6 +149,6 @@ func parseInstantResult(form string, result json.RawMessage) (float64, error) {
 }
 
 func formatLabels(m map[string]string) string {
-	text, _ := json.Marshal(m) // strings always encode
+	text, _ := json.Marshal(m) // marshaling strings cannot fail
 	return render.Truncate(string(text), maxQuoted)
 }

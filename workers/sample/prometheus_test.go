@@ -71,7 +71,7 @@ func TestARealPrometheusTellsVersionsApart(t *testing.T) {
 	const share = `(sum(http_requests_total{commit="${{ artifact.commit }}",code=~"5.."}) or vector(0)) / sum(http_requests_total{commit="${{ artifact.commit }}"})`
 	var r events.Result
 	for until := time.Now().Add(time.Minute); r.Outputs["baseline"] == nil && time.Now().Before(until); time.Sleep(50 * time.Millisecond) {
-		r = takeSample(t, Options{}, "prometheus", share, config) // until it has scraped both
+		r = takeSample(t, Options{}, "prometheus", share, config) // repeat until Prometheus has scraped both versions
 	}
 	checkResult(t, r, 0.25, 0.05, "")
 	checkResult(t, takeSample(t, Options{}, "prometheus", `http_requests_total`, config), 0, nil, "sum(…)")

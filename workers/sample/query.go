@@ -55,7 +55,7 @@ func (q *sampleRequest) expand(version map[string]any, escape func(string) strin
 		}
 	}
 	for name, v := range version {
-		if !strings.Contains(name, ".") { // the keys of a flag release are already qualified
+		if !strings.Contains(name, ".") { // a flag release's keys already have a prefix, as in flag.variant
 			name = "artifact." + name
 		}
 		known[name] = fmt.Sprint(v)

@@ -108,7 +108,7 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	if a.baseline != nil && checkFinite(*a.baseline) == nil {
 		outputs["baseline"] = *a.baseline
 	}
-	encoded, _ := json.Marshal(outputs) // finite numbers always encode
+	encoded, _ := json.Marshal(outputs) // marshaling finite numbers cannot fail
 	q.note("%s: %s", q.Metric, encoded)
 	return events.Result{Outcome: events.Succeeded, Outputs: outputs}
 }

@@ -24,7 +24,8 @@ const (
 	oldDigest = "sha256:bb"
 )
 
-// takeSample samples a deployment that has replaced an older one.
+// takeSample runs a sample task for a new version that has an older baseline
+// version, and returns the result.
 func takeSample(t *testing.T, opts Options, provider, query string, config map[string]any) events.Result {
 	t.Helper()
 	job := workertest.New(t, map[string]any{"query": map[string]any{provider: query}, "metric": "m", "artifact": newDigest, "window": "30s",
@@ -34,7 +35,8 @@ func takeSample(t *testing.T, opts Options, provider, query string, config map[s
 	return New(opts).Do(t.Context(), job)
 }
 
-// A flag's variants distinguish users who have the flag from those who do not.
+// In a flag release, a query can use the flag's variant to distinguish users who
+// have the flag from those who do not.
 func TestExpand_VersionAndEnvironmentValues(t *testing.T) {
 	q := &sampleRequest{text: "${{ flag.variant }} in ${{ env.name }}, ${{ env.config.zone }}", job: workertest.New(t, nil)}
 	q.job.Environment = &events.TaskEnvironment{Name: "new-checkout@production", Config: map[string]any{"zone": "eu"}}
@@ -96,7 +98,7 @@ func TestHTTPProvider(t *testing.T) {
 		{"/stats#/errors/a~1b", 7, nil, ""},
 		{"/stats#/list/1/x", 2, nil, ""},
 		{"/stats?commit=${{ artifact.commit }}#/rate", 3, 4.0, ""},
-		{"/stats?tag=${{artifact.tag}}", 1, nil, ""}, // the old version has none
+		{"/stats?tag=${{artifact.tag}}", 1, nil, ""}, // the old version has no tag, so there is no baseline
 		{"/stats", 0, nil, "add the number's path after #"},
 		{"/stats#/errors/gone", 0, nil, `key "gone" not found`},
 		{"/stats#errors", 0, nil, "use #/errors"},

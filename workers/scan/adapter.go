@@ -23,14 +23,14 @@ type adapter struct {
 	// nil if the tool cannot do that. If the arguments do not name the report path, the
 	// report is read from standard output.
 	source, artifact     func(c invocation) []string
-	env                  []string // in addition to proc.Env
-	offlineEnv           []string // when the worker has no network
+	env                  []string // environment variables to set in addition to proc.Env
+	offlineEnv           []string // environment variables to add when the worker is offline
 	multiEcosystem       bool     // supports the packages of most languages
 	onlyGo               bool     // the source must be a Go module
-	needsNetwork         bool     // needs the network unless the database has an index that it can read
+	needsNetwork         bool     // the tool needs the network unless the local database has an index that it can read
 	okExitCodes          []int    // exit codes of a completed scan
 	emptyExitCodes       []int    // exit codes that mean "nothing to scan", with no report
-	defaultSeverity      severity // for findings that the tool does not rate; if zero, the SARIF level is used
+	defaultSeverity      severity // severity of findings that the tool does not rate; if zero, the SARIF level is used
 	messageIsTitle       bool     // the result's message is more informative than the rule's name
 	unstableFingerprints []string // partial fingerprints that differ between identical scans
 }
@@ -69,7 +69,7 @@ func (a adapter) forDriver(driver string) adapter {
 var adapters = map[string]adapter{
 	"gitleaks": {
 		source: func(c invocation) []string {
-			if c.emptyConfig != "" { // gitleaks always loads configuration from the root of its target
+			if c.emptyConfig != "" { // scan the parent directory, because gitleaks always loads configuration from the root of its target
 				c.target = filepath.Dir(c.target)
 			}
 			return []string{"gitleaks", "dir", "--no-banner", "--no-color", "--redact", "--exit-code", "0",
@@ -81,7 +81,7 @@ var adapters = map[string]adapter{
 	"trivy": {
 		source:   func(c invocation) []string { return trivyArgs("fs", c) },
 		artifact: func(c invocation) []string { return trivyArgs("rootfs", c) },
-		// environment variables, because older versions reject unknown flags
+		// Use environment variables, because older versions of trivy reject unknown flags.
 		offlineEnv:  []string{"TRIVY_SKIP_VERSION_CHECK=true", "TRIVY_DISABLE_TELEMETRY=true"},
 		okExitCodes: []int{0}, defaultSeverity: high, multiEcosystem: true,
 	},
@@ -223,7 +223,7 @@ func (a adapter) run(ctx context.Context, job *workers.Job, c invocation, isArti
 	if err != nil {
 		return nil, err
 	}
-	if slices.Contains(a.emptyExitCodes, code) { // nothing scanned is not the same as clean
+	if slices.Contains(a.emptyExitCodes, code) { // report a finding, so that an empty scan is not mistaken for a clean one
 		return []finding{{Tool: a.name, Rule: "nothing-scanned", Severity: low,
 			Title: a.name + " found no supported packages to check"}}, nil
 	}

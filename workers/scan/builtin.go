@@ -10,7 +10,7 @@ import (
 	"github.com/penstock-cd/penstock/workers"
 )
 
-// builtin is the name of the check that needs nothing installed.
+// builtin is the name of the built-in scanner, which needs no external tools.
 const builtin = "builtin"
 
 // artifactLocation is the location of findings in the artifact. The digest is not used
@@ -99,7 +99,7 @@ func (s scanTarget) inventories(tools []string) (invs []inventory, fs []finding,
 		if err != nil && name == "go.mod" {
 			return nil, nil, taskError("source_unreadable", fmt.Sprintf("cannot read the checkout's go.mod: %v", err))
 		}
-		if err != nil { // a template or a deliberately broken example
+		if err != nil { // an invalid go.mod may be a template or a deliberately broken example, so keep scanning
 			fs = append(fs, finding{Tool: builtin, Rule: "unreadable-module", Severity: low, Location: findingLocation{Path: sanitizeLine(name)},
 				Title: sanitizeLine(fmt.Sprintf("modules were not checked: %v", err))})
 			continue

@@ -127,7 +127,8 @@ func TestBuiltin_MatchesBinaryModules(t *testing.T) {
 	db := t.TempDir()
 	writeFiles(t, db, map[string]string{
 		"a/GO-2026-0001.json": osv("GO-2026-0001", `,"aliases":["CVE-2026-1"]`, `{"introduced":"0"},{"fixed":"1.2.4"}`),
-		// the same vulnerability from another source, with a severity
+		// This advisory describes the same vulnerability but comes from another source and
+		// has a severity.
 		"b/GHSA-1.json": osv("GHSA-1", `,"aliases":["CVE-2026-1"],"severity":[{"type":"CVSS_V3","score":"CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:H/I:H/A:H"}]`,
 			`{"introduced":"1.0.0"},{"fixed":"1.2.5"}`),
 		"word.json":    osv("GO-2026-0002", `,"severity":[{"type":"CVSS_V4","score":"CVSS:4.0/AV:N/AC:L/AT:N/PR:N/UI:N/VC:L/VI:N/VA:N/SC:N/SI:N/SA:N"}],"database_specific":{"severity":"MODERATE"}`, `{"introduced":"1.2.3"}`),
@@ -152,7 +153,7 @@ func TestBuiltin_MatchesBinaryModules(t *testing.T) {
 		"low GO-2026-0004 artifact stdlib@GO→v99.0.0",
 	}
 	got := findingSummaries(t, r)
-	for i := range got { // the Go version depends on the machine
+	for i := range got { // replace the Go version, which depends on the machine
 		if head, tail, ok := strings.Cut(got[i], "stdlib@v"); ok {
 			_, fix, _ := strings.Cut(tail, "→")
 			got[i] = head + "stdlib@GO→" + fix

@@ -62,21 +62,22 @@ func severityOfScore(score float64) severity {
 // finding is one issue reported by a tool.
 type finding struct {
 	Tool     string // name of the adapter
-	Rule     string // "CVE-2024-1", "private-key"
+	Rule     string // rule or advisory ID, such as "CVE-2024-1" or "private-key"
 	Severity severity
-	Title    string // one line
+	Title    string // one-line summary
 	Location findingLocation
 	Package  string // affected module or package; Version is its version and Fixed, if known, the fixed one
 	Version  string
 	Fixed    string
-	URL      string // where to read more
+	URL      string // link to more information
 	// Fingerprint identifies a finding across scans, even if its line has moved.
 	Fingerprint      string
 	toolFingerprints []string // the tool's own fingerprints
 	resultHash       uint64   // hash of the tool's raw result
 }
 
-// findingLocation is the location of a finding.
+// findingLocation identifies the file and position, or the symbol, that a finding
+// refers to.
 type findingLocation struct {
 	Path         string // slash-separated path in the scan target, artifactLocation, or a symbol such as "pkg.Type.Func"
 	Line, Column int    // 1-based; 0 if unknown

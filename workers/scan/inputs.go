@@ -9,7 +9,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/kind"
 )
 
-// inputs holds the task's inputs.
+// inputs holds the decoded inputs of a scan task, which the package comment
+// describes.
 type inputs struct {
 	Artifact   string   `json:"artifact"`
 	Repository string   `json:"repository"`

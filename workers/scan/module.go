@@ -186,7 +186,7 @@ func (db database) match(path, version, location string) []finding {
 		}
 		g := &group{}
 		names := append([]string{a.ID}, a.Aliases...)
-		groups = slices.DeleteFunc(groups, func(o *group) bool { // a can link groups that were separate
+		groups = slices.DeleteFunc(groups, func(o *group) bool { // merge all groups that share an ID or an alias with this advisory
 			same := slices.ContainsFunc(names, func(n string) bool { return slices.Contains(o.ids, n) })
 			if same {
 				g.ids, g.all, g.fix = append(g.ids, o.ids...), append(g.all, o.all...), minVersion(g.fix, o.fix)
@@ -207,7 +207,7 @@ func (db database) match(path, version, location string) []finding {
 			worst = max(worst, a.severity(path))
 		}
 		title := firstNonBlank(first.Summary, first.Details, first.ID)
-		if worst == 0 { // unrated must not be treated as harmless
+		if worst == 0 { // an advisory without a severity must not be treated as harmless
 			worst, title = high, title+" (severity unknown; counted as high)"
 		}
 		fs = append(fs, finding{Tool: builtin, Rule: sanitizeLine(first.ID), Severity: worst, Title: sanitizeLine(title), Location: findingLocation{Path: location},

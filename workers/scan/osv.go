@@ -131,7 +131,7 @@ func readAdvisory(p []byte) (*advisory, error) {
 	if err != nil {
 		return nil, err
 	}
-	var head struct { // most entries in a large database are for other ecosystems
+	var head struct { // decode only a few fields first, because most entries are for other ecosystems
 		ID       string `json:"id"`
 		Affected []struct {
 			Package struct {
@@ -205,7 +205,7 @@ func (r osvRange) contains(version string) (affected bool, fixed string) {
 	type point struct {
 		version string
 		opens   bool
-		after   bool // applies only to later versions
+		after   bool // the event takes effect only after this version
 	}
 	var points []point
 	limits, below := 0, false

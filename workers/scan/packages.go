@@ -9,13 +9,13 @@ import (
 // in its own format. packagePatterns covers the tools that have an adapter. The first
 // match wins.
 var packagePatterns = []*regexp.Regexp{
-	// trivy: one field per line
+	// trivy writes one field per line.
 	regexp.MustCompile(`(?s)Package: (?P<package>\S+)\s+Installed Version: (?P<version>\S+)(?:.*?Fixed Version: (?P<fixed>[^\s,]+))?`),
-	// grype: one sentence
+	// grype writes one sentence.
 	regexp.MustCompile(`vulnerability in \S+ package: (?P<package>[^\s,]+), version (?P<version>\S+)`),
-	// osv-scanner
+	// osv-scanner writes package@version in quotes.
 	regexp.MustCompile(`Package '(?P<package>[^'\s]+)@(?P<version>[^'@\s]+)' is vulnerable`),
-	// govulncheck: names the package, or the module if it is only required
+	// govulncheck names the package, or the module if it is required but not imported.
 	regexp.MustCompile(`(?:vulnerable functions in|vulnerable code in|depends on|requires|imports|calls) .*?\((?P<package>[^\s(),]+)`),
 }
 

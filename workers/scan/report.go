@@ -26,7 +26,7 @@ func writeReport(to io.Writer, tools []string, fs []finding) error {
 	for _, name := range tools {
 		runs[name] = nil
 	}
-	for i := range fs { // an external report adds its own tool names
+	for i := range fs { // findings from an external report may name additional tools
 		runs[fs[i].Tool] = append(runs[fs[i].Tool], &fs[i])
 	}
 	w := &reportWriter{w: bufio.NewWriter(to)}

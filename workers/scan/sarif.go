@@ -29,7 +29,7 @@ type sarifRun struct {
 	Artifacts   []struct {
 		Location sarifURI `json:"location"`
 	}
-	External struct { // externalPropertyFileReferences
+	External struct { // SARIF's externalPropertyFileReferences
 		Results []struct{} `json:"results"`
 	}
 	HasResults bool              // the run has a results array, possibly empty

@@ -64,7 +64,7 @@ func TestReadSARIF_UnratedIsHigh(t *testing.T) {
 		{"other", ``, "warning", "medium GO-1"},
 	} {
 		run := fmt.Sprintf(unrated, c.tool, c.properties, c.level)
-		for _, a := range []adapter{anySARIF, adapters[strings.ToLower(c.tool)]} { // as an external report and as a local run
+		for _, a := range []adapter{anySARIF, adapters[strings.ToLower(c.tool)]} { // read the run both as an external report and as the output of a local tool
 			if got := read(t, a, run); len(got) != 1 || got[0] != c.want {
 				t.Errorf("%s by %q: %q, want %s", run, a.name, got, c.want)
 			}
@@ -78,31 +78,31 @@ func TestReadSARIF_KeepsDistinctFindingsOnOneLine(t *testing.T) {
 "locations":[{"physicalLocation":{"artifactLocation":{"uri":"a.js"},"region":{"startLine":3,"startColumn":%d}}}]}`, more, column)
 	}
 	got := read(t, anySARIF, `"results":[`+strings.Join([]string{at(5, ""), at(13, ""), at(13, `,"rank":1`), at(5, "")}, ",")+`]`)
-	if len(got) != 3 { // the last is an exact duplicate of the first
+	if len(got) != 3 { // the last result is an exact duplicate of the first
 		t.Errorf("%q, want 3 findings", got)
 	}
 }
 
 func TestReadSARIF_FollowsSpecification(t *testing.T) {
 	for run, want := range map[string]string{
-		// a rejected suppression overrides a comment in the source
+		// A rejected suppression overrides a suppression comment in the source.
 		`"results":[{"ruleId":"a","suppressions":[{"kind":"inSource"},{"kind":"external","status":"rejected"}]}]`: "medium a",
 		`"results":[{"ruleId":"a","suppressions":[{"kind":"inSource"},{"kind":"external","status":"accepted"}]}]`: "",
 		`"results":[{"ruleId":"a","suppressions":[]}]`:                                                            "medium a",
-		// an extension's rule with the same ID as one in the driver
+		// An extension has a rule with the same ID as a rule of the driver.
 		`"tool":{"driver":{"rules":[{"id":"A","defaultConfiguration":{"level":"note"}}]},"extensions":[{"rules":[{"id":"A","properties":{"security-severity":"9.8"}}]}]},
 "results":[{"ruleId":"A","rule":{"toolComponent":{"index":0}}}]`: "critical A",
-		// an invocation overrides the level; the rules come after the results
+		// An invocation overrides the level, and the rules come after the results.
 		`"results":[{"ruleId":"A"}],"invocations":[{"ruleConfigurationOverrides":[{"descriptor":{"id":"A"},"configuration":{"level":"error"}}]}],
 "tool":{"driver":{"rules":[{"id":"A","defaultConfiguration":{"level":"note"}}]}}`: "high A",
-		// nonstandard levels that tools write
+		// Some tools write nonstandard levels.
 		`"results":[{"ruleId":"a","level":"ERROR"}]`:     "high a",
 		`"results":[{"ruleId":"a","level":" Warning "}]`: "medium a",
 		`"results":[{"ruleId":"a","level":"Note"}]`:      "low a",
 		`"results":[{"ruleId":"a","level":"info"}]`:      "low a",
 		`"results":[{"ruleId":"a","level":"critical"}]`:  "critical a",
 		`"results":[{"ruleId":"a","level":"fatal"}]`:     "high a",
-		// fields that do not affect the counts may have other types
+		// Fields that do not affect the counts may have unexpected types.
 		`"results":[{"ruleId":"a","fingerprints":{"component":{"name":"jquery"}},"partialFingerprints":[],"message":{"text":"{0}","arguments":[7]}}]`: "medium a",
 		`"results":[{"ruleId":"a","locations":[{"physicalLocation":{"artifactLocation":{"uri":"file:///C:/src/a.c"},"region":{"startLine":7.0}}}]}]`:  "medium a C:/src/a.c:7",
 	} {

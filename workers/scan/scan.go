@@ -89,7 +89,7 @@ func New(opts Options) workers.Handler {
 
 // scanTarget holds the local paths of what is scanned.
 type scanTarget struct {
-	artifact string // path, or empty; for an image, its program
+	artifact string // path of the artifact, or of an image's executable; may be empty
 	image    string // path of the whole image, or empty
 	checkout string // path, or empty
 	commit   string // full hash if there is a checkout
@@ -172,7 +172,7 @@ func (h *handler) fetch(ctx context.Context, job *workers.Job, in inputs) (scanT
 	s := scanTarget{commit: fullCommitOrEmpty(in.Commit), offline: h.opts.Offline}
 	if in.Repository != "" {
 		c, err := gitsrc.Clone(ctx, gitsrc.Request{Repository: in.Repository, Commit: in.Commit,
-			Dir: filepath.Join(job.Dir, "source", "checkout"), Note: job.Note}) // alone in its parent directory, which gitleaks scans
+			Dir: filepath.Join(job.Dir, "source", "checkout"), Note: job.Note}) // gitleaks scans the parent directory, so the checkout must be alone in it
 		if err != nil {
 			return s, err
 		}
@@ -234,7 +234,7 @@ func (h *handler) databasePath(in inputs, checkout string) (string, error) {
 		return "", nil
 	case filepath.IsAbs(name):
 		return name, nil
-	case in.Database == "": // from Options: relative to the worker's working directory
+	case in.Database == "": // the path came from Options, so it is relative to the worker's working directory
 		return filepath.Abs(name)
 	case checkout == "":
 		return "", taskError("database_unreadable", fmt.Sprintf("vulnerability database %q is a relative path, but there is no checkout; "+

@@ -124,12 +124,12 @@ func TestScan_ParsesRecordedReports(t *testing.T) {
 		{"grype", copyReportScript(recordedReport(t, "grype"), "--file", "0"), []string{
 			"medium GHSA-aaaa-bbbb-cccc-golang.org/x/text /go.mod:1 golang.org/x/text@v0.3.0→0.3.3",
 		}},
-		// exits with 1 when it has findings, and reports absolute file URIs
+		// osv-scanner exits with 1 when it has findings, and reports absolute file URIs.
 		{"osv-scanner", `for last; do :; done; sed "s#/src#$last#" ` + recordedReport(t, "osv-scanner") + "; exit 1\n", []string{
 			"high CVE-2021-38561 go.mod golang.org/x/text@0.3.0",
 		}},
 		{"osv-scanner", "exit 128\n", []string{"low nothing-scanned"}},
-		// exits with 0 although it has findings
+		// govulncheck exits with 0 even when it has findings.
 		{"govulncheck", "cat " + recordedReport(t, "govulncheck") + "\n", []string{
 			"high GO-2021-0113 go.mod:1 golang.org/x/text/language@",
 			"medium GO-2022-1059 go.mod:1 golang.org/x/text/language@",
@@ -285,7 +285,7 @@ func TestScan_ReadsExternalSARIF(t *testing.T) {
 
 func TestMergedReport_RoundTrip(t *testing.T) {
 	many := map[string]string{}
-	for i := range 250 { // more than the outputs list
+	for i := range 250 { // more findings than the task's outputs can list
 		many[filepath.Join("keys", string(rune('a'+i%26)), strings.Repeat("k", i/26+1)+".env")] = "id = " + awsKey + "\n"
 	}
 	dir, commit := repository(t, many)

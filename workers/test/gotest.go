@@ -43,7 +43,8 @@ type goPackage struct {
 	hasCoverage bool
 }
 
-// goEvent is one line; see go doc test2json and go help buildjson.
+// goEvent is one line of go test -json output; see go doc test2json and go help
+// buildjson.
 type goEvent struct {
 	Action      string
 	Package     string
@@ -137,7 +138,7 @@ func (g *goReader) apply(e goEvent) {
 	}
 	if e.Action == "output" {
 		g.writeText([]byte(e.Output))
-		if e.Test == "" { // a test may print anything
+		if e.Test == "" { // read coverage only from package output, because a test may print anything
 			p.findCoverage(e.Output)
 		}
 		return

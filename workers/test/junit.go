@@ -54,7 +54,8 @@ func readReports(dir, pattern string) (*report, error) {
 	return r, err
 }
 
-// removeReports removes what matches the pattern before the command runs.
+// removeReports deletes existing files that match the pattern, so that a stale
+// report is not read after the command runs.
 func removeReports(dir, pattern string) error {
 	_, err := eachReport(dir, pattern, func(root *os.Root, name string) error { return root.Remove(name) })
 	if err != nil {
@@ -187,7 +188,7 @@ func (j *junitReader) start(e xml.StartElement) error {
 		return errors.New("not a JUnit report: it is nested too deeply")
 	case name == "testsuite" || name == "testsuites":
 		for _, a := range []string{"failures", "errors"} {
-			n, _ := strconv.Atoi(attribute(e, a)) // some leave it empty
+			n, _ := strconv.Atoi(attribute(e, a)) // some tools leave the attribute empty
 			j.declared = max(j.declared, n)
 		}
 		if name == "testsuite" {
@@ -356,7 +357,7 @@ func toUTF8(document []byte) ([]byte, error) {
 		return body, nil
 	}
 	e, err := htmlindex.Get(name)
-	if err != nil { // Python's latin-1, Java's ISO8859_1
+	if err != nil { // retry without separators, for names such as Python's latin-1 and Java's ISO8859_1
 		e, err = htmlindex.Get(strings.NewReplacer("-", "", "_", "").Replace(name))
 	}
 	if err != nil {

@@ -13,7 +13,7 @@ const maxNames = 100
 type report struct {
 	passed, failed, skipped int
 	failures                []string
-	flaky                   []string // failed at first and passed on a rerun
+	flaky                   []string // tests that failed at first and passed on a rerun
 }
 
 func (r *report) fail(name string) {

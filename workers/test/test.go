@@ -193,8 +193,8 @@ func (h *handler) plan(ctx context.Context, job *workers.Job, in inputs, src *gi
 		return p, kind.Fail("no_test_command", "`command` is required for commit %s; the default applies only to a directory with go.mod when `report` is not set", src.Commit)
 	}
 	p.profile = filepath.Join(job.Dir, "cover.out")
-	// -count=1, because a cached result says nothing about the service at
-	// PENSTOCK_URL.
+	// Pass -count=1 to disable caching, because a cached result says nothing about the
+	// service at PENSTOCK_URL.
 	p.command = []string{"go", "test", "-json", "-count=1", "-cover", "-coverprofile=" + p.profile, "./..."}
 	return p, nil
 }

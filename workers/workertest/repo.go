@@ -65,7 +65,7 @@ func (r *Repo) Commit(message string, files map[string]string) string {
 		}
 	}
 	r.Git("add", "--all", "--force")
-	said := r.Git("-c", "core.abbrev=no", "commit", "--allow-empty", "--author", r.Author, "-m", message) // [main (root-commit) COMMIT] subject
+	said := r.Git("-c", "core.abbrev=no", "commit", "--allow-empty", "--author", r.Author, "-m", message) // git prints "[main (root-commit) COMMIT] subject"
 	head, _, _ := strings.Cut(said, "]")
 	return head[strings.LastIndex(head, " ")+1:]
 }

@@ -63,7 +63,7 @@ type Output struct {
 	buf bytes.Buffer
 }
 
-// Write never fails.
+// Write implements io.Writer. It never fails.
 func (o *Output) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

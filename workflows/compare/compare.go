@@ -123,7 +123,7 @@ func diffDocuments[T any](d *differ, kind string, before, after map[string]*T, c
 		a, b := before[name], after[name]
 		d.kind, d.name, d.place = kind, name, ""
 		switch {
-		case a == b: // shared by the compile cache, so its dependencies are also unchanged
+		case a == b: // both catalogs share the cached document, so its dependencies are also unchanged
 		case a == nil:
 			d.addChange("added")
 		case b == nil:
@@ -196,7 +196,7 @@ func normalize(v any) any {
 			x[i] = normalize(x[i])
 		}
 		slices.SortFunc(x, func(a, b any) int {
-			p, _ := json.Marshal(a) // a value that was just decoded always encodes
+			p, _ := json.Marshal(a) // marshaling a value that was just decoded cannot fail
 			q, _ := json.Marshal(b)
 			return bytes.Compare(p, q)
 		})
@@ -266,8 +266,8 @@ type weakensWhen struct{ added, removed, changed bool }
 
 var (
 	neverWeakens     = weakensWhen{}
-	weakensIfRemoved = weakensWhen{removed: true} // a restriction or a limit
-	weakensIfAdded   = weakensWhen{added: true}   // an exemption
+	weakensIfRemoved = weakensWhen{removed: true} // for fields that impose a restriction or a limit
+	weakensIfAdded   = weakensWhen{added: true}   // for fields that grant an exemption
 )
 
 // diffField compares an optional value.

@@ -199,7 +199,7 @@ func TestRollbackSettings_Weaker(t *testing.T) {
 		return parseCatalog(t, "apiVersion: penstock/v1\nkind: Roles\nmetadata: {name: people}\nspec: {roles: {a: {users: [ana]}, b: {users: [ben]}}}\n---\n"+
 			"apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: production}\nspec: {rollback: {"+rollback+"}}\n")
 	}
-	for _, pair := range [][2]string{ // the second of each is weaker
+	for _, pair := range [][2]string{ // in each pair, the second setting is weaker than the first
 		{"disabled: true", ""},
 		{"", "roles: [a]"},
 		{"roles: [a]", "roles: [a, b]"},

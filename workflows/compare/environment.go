@@ -164,7 +164,7 @@ func openMinutes(windows []*workflows.AllowWindow) (open [minutesPerWeek]bool) {
 	for _, w := range windows {
 		from, to := minuteOfDay(w.From, 0), minuteOfDay(w.To, 24*60)
 		if to <= from {
-			to += 24 * 60 // ends on the next day
+			to += 24 * 60 // the window ends on the next day
 		}
 		for i, day := range weekdays {
 			if len(w.Days) > 0 && !slices.Contains(w.Days, day) {

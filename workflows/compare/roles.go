@@ -92,7 +92,7 @@ type grant struct {
 	action        string // "run.start"
 	workflow      string // a pattern; empty means all
 	otherLimits   string // description of the other limits; empty if there are none
-	coversNothing bool   // one of the other limits is empty
+	coversNothing bool   // a limit other than workflows is an empty list, which matches nothing
 }
 
 // subject is the role, source or pool that a permission is for.
@@ -144,7 +144,7 @@ func describeOtherLimits(p *workflows.Permission) string {
 	return others.Limits()
 }
 
-// covers reports whether a grant allows everything that another one does.
+// covers reports whether g allows everything that o allows.
 func (g grant) covers(o grant) bool {
 	return g.who == o.who && (g.action == o.action || g.action == workflows.ActEverything) && (g.otherLimits == "" || g.otherLimits == o.otherLimits) &&
 		(g.workflow == "" || g.workflow == "*" || g.workflow == o.workflow || o.workflow != "" && workflows.Match(g.workflow, o.workflow))

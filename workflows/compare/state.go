@@ -219,7 +219,7 @@ func describeForEachMembers(f *workflows.ForEach) string {
 func describeWaves(w []any) string {
 	var parts []string
 	if len(w) == 1 && w[0] == "rest" {
-		return "" // same as the default
+		return "" // a single wave of all members is the default
 	}
 	for _, v := range w {
 		parts = append(parts, fmt.Sprint(v))
@@ -409,7 +409,7 @@ func isWeakerQuorum(c *workflows.Catalog, fill, other map[string]int) bool {
 			wanted = append(wanted, role)
 		}
 	}
-	if len(wanted) > 12 { // too large to search, so compare role by role
+	if len(wanted) > 12 { // too many roles for an exhaustive search, so compare role by role
 		return slices.ContainsFunc(unionKeys(other, nil), func(r string) bool { return fill[r] < other[r] })
 	}
 	chosen := make([]int, len(kinds))
@@ -436,7 +436,7 @@ func isWeakerQuorum(c *workflows.Catalog, fill, other map[string]int) bool {
 	return choose(0, 0)
 }
 
-// cohort is a number of users who have the same roles.
+// cohort is a group of users who have the same roles.
 type cohort struct {
 	roles []string
 	size  int

@@ -214,8 +214,8 @@ func (c *chart) addEdges(from int, s *workflows.State, index map[string]int) {
 // outcomeTestPattern matches outcome == "NAME", which labels shorten to NAME.
 var outcomeTestPattern = regexp.MustCompile(`\boutcome == ["']([A-Za-z]+)["']`)
 
-// transitionLabel returns the label of a transition and which of the open outcomes
-// it handles.
+// transitionLabel returns the label of a transition, and the outcomes that it
+// handles among those in open, which no earlier transition handled.
 func transitionLabel(s *workflows.State, arm *workflows.Transition, open []string) (words string, takes []string) {
 	for _, o := range open {
 		if arm.Takes(o) && o != "cancelled" && o != "superseded" {

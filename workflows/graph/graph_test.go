@@ -136,7 +136,7 @@ func TestSVG_SharedTargetUsesStubs(t *testing.T) {
 	w := loadWorkflow(t, "release")
 	for name, c := range map[string]struct {
 		trace Trace
-		lines []string // states with a line to stopped
+		lines []string // states whose edge to the state "stopped" is drawn as a line
 	}{
 		"workflow":   {Trace{}, []string{"approve"}},
 		"failed run": {Trace{Path: []string{"build", "stopped"}}, []string{"build", "approve"}},

@@ -18,18 +18,18 @@ import (
 // Sizes of the drawing, in pixels.
 const (
 	nameCharWidth   = 7.6
-	detailCharWidth = 6.1  // also used for edge labels
+	detailCharWidth = 6.1  // width of a character in detail lines and edge labels
 	lineHeight      = 15.0 // height of a detail line
 	nameHeight      = 18.0
 	padX            = 14.0
 	padY            = 9.0
-	nodeGap         = 40.0 // between two states of a rank
+	nodeGap         = 40.0 // space between two states of a rank
 	laneGap         = 16.0
 	trackGap        = 12.0
 	edgeLabelHeight = 18.0 // reserved below a state that has a labeled edge
 	minRankGap      = 26.0
 	margin          = 20.0
-	durationGap     = 8.0 // between a box and its duration label
+	durationGap     = 8.0 // space between a box and its duration label
 )
 
 type box struct {
@@ -61,9 +61,9 @@ type layout struct {
 	ranks       [][]int   // nodes by rank, from left to right
 	ports       [][]*port
 	nets        []*net
-	netByTarget map[int]*net   // by target
+	netByTarget map[int]*net   // nets, by target node
 	tracks      map[[2]int]int // gap and target → track, from the top
-	trackCounts []int          // by gap; gap r is above rank r
+	trackCounts []int          // number of tracks in each gap; gap r is above rank r
 	gapTops     []float64
 	height      float64
 	left        float64 // horizontal extent of the drawing
@@ -146,9 +146,10 @@ func (l *layout) backEdges() (back map[*edge]bool, order []int) {
 	return back, order
 }
 
-// chooseStubs splits the edges into lines and stubs. If a state has three or more
-// predecessors, edges from distant ranks become stubs, except for success edges to
-// non-final states and edges that the run took.
+// chooseStubs decides which edges are drawn as lines and which as stubs, labels that
+// name the target. If a state has three or more predecessors, edges from distant
+// ranks become stubs, except for success edges to non-final states and edges that
+// the run took.
 func (l *layout) chooseStubs() {
 	from := make([]map[int]bool, len(l.boxes))
 	for _, e := range l.chart.edges {
@@ -379,7 +380,7 @@ func textWidth(s string, char float64) float64 {
 			w += 0.62 * char
 		case strings.ContainsRune("mw&=<>@+", r) || r == 'M' || r == 'W' || r == '→' || r == '%' || r == '×' || r >= 'A' && r <= 'Z':
 			w += 1.3 * char
-		case r > 0x2E80: // wide scripts
+		case r > 0x2E80: // characters of wide scripts, such as CJK
 			w += 2 * char
 		default:
 			w += char

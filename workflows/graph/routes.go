@@ -6,11 +6,12 @@ import (
 	"slices"
 )
 
-// lane is the vertical segment of a net that passes the ranks between two gaps.
+// lane is a vertical line that carries the edges to one state past intermediate
+// ranks.
 type lane struct {
 	x           float64
 	first, last int   // gap indexes; gap r is above rank r
-	from        []int // source nodes of the edges that use it
+	from        []int // source nodes of the edges that use the lane
 }
 
 // addEdge adds an edge to the lane and returns the lane. It creates the lane if n is
@@ -84,7 +85,7 @@ func (l *layout) placePorts(i int, ports []*port) {
 	b := l.boxes[i]
 	left, right := b.x-b.w/2+padX, b.x+b.w/2-padX
 	all := at[len(at)-1]
-	if all > right-left { // the box was sized assuming that the widest label is last
+	if all > right-left { // compress the ports to fit, because the box was sized assuming that the widest label is last
 		for k := range at {
 			at[k] *= (right - left) / all
 		}
@@ -104,7 +105,7 @@ func (l *layout) placePorts(i int, ports []*port) {
 // 2r, and rank r below it is level 2r+1.
 type obstacle struct {
 	from, to    float64
-	first, last int // levels
+	first, last int // the range of levels that the obstacle covers
 }
 
 // placeLanes positions each lane for the shortest detour around the obstacles.
@@ -255,7 +256,7 @@ func (l *layout) assignTracks() {
 					level[i] = level[j] + 1
 				}
 			}
-			if s.to-s.from < 1 { // straight down, so no track is needed
+			if s.to-s.from < 1 { // the segment goes straight down, so it needs no horizontal track
 				level[i] = 0
 				continue
 			}
@@ -268,7 +269,7 @@ func (l *layout) assignTracks() {
 // minimizeCrossings reorders the segments of a gap until no single move improves the
 // result.
 func minimizeCrossings(all []*gapSegment) {
-	if len(all) > 40 { // too dense for the order to matter
+	if len(all) > 40 { // with this many segments, reordering would not improve readability
 		return
 	}
 	for range all {
@@ -287,13 +288,13 @@ func minimizeCrossings(all []*gapSegment) {
 func moveToBestTrack(all []*gapSegment, i int) bool {
 	s := all[i]
 	best, least := i, 0
-	for step, sum := -1, 0; step >= -i; step-- { // upward
+	for step, sum := -1, 0; step >= -i; step-- { // try moving the segment up
 		other := all[i+step]
 		if sum += crossingCost(s, other) - crossingCost(other, s); sum < least {
 			best, least = i+step, sum
 		}
 	}
-	for step, sum := 1, 0; i+step < len(all); step++ { // downward
+	for step, sum := 1, 0; i+step < len(all); step++ { // try moving the segment down
 		other := all[i+step]
 		if sum += crossingCost(other, s) - crossingCost(s, other); sum < least {
 			best, least = i+step, sum
@@ -312,12 +313,12 @@ func moveToBestTrack(all []*gapSegment, i int) bool {
 // for each pair of overlapping vertical lines.
 func crossingCost(a, b *gapSegment) (n int) {
 	within := func(x float64, s *gapSegment) bool { return s.to-s.from >= 1 && x > s.from+1 && x < s.to-1 }
-	for _, x := range b.pinsAbove { // come down through a's line
+	for _, x := range b.pinsAbove { // count the vertical lines that cross a on their way down to b
 		if within(x, a) {
 			n++
 		}
 	}
-	for _, x := range a.pinsBelow { // go down through b's line
+	for _, x := range a.pinsBelow { // count the vertical lines that cross b on their way down from a
 		if within(x, b) {
 			n++
 		}

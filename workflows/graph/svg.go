@@ -53,7 +53,7 @@ type Frame struct {
 // no fonts or files and contains no scripts.
 func SVG(w *workflows.Workflow, t Trace) string { return SVGIn(w, t, Frame{}) }
 
-// SVGIn renders the workflow for use in a frame.
+// SVGIn renders the workflow as an SVG for the page that f describes.
 func SVGIn(w *workflows.Workflow, t Trace, f Frame) string {
 	c := newChart(w, t)
 	l := newLayout(c)
@@ -184,7 +184,7 @@ func (l *layout) writeNode(b *strings.Builder, i int) {
 	}
 	if n.current {
 		class += " current"
-		if n.kind != "approval" { // an approval is waiting, not working
+		if n.kind != "approval" { // an approval only waits, so it is not styled as work in progress
 			class += " work"
 		}
 	}

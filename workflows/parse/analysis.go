@@ -15,7 +15,7 @@ import (
 // it.
 func (c *compiler) recordAnalysis(of any, checked *ast.AST, at exprLocator) {
 	if of == nil || c.unit.reading.Reads == nil {
-		return // a standalone expression
+		return // a standalone expression has no document to record the analysis in
 	}
 	r := readCollector{conds: map[int64]*workflows.Cond{}, pos: func(e ast.Expr) func() workflows.Pos {
 		return func() workflows.Pos { return at.filePos(checked, e) }
@@ -210,7 +210,7 @@ func analyzeComparison(call ast.CallExpr) *workflows.Cond {
 		return outcomeCond(words, op)
 	}
 	if op == operators.In {
-		if s, _ := parseSelection(right, nil); s.path != nil { // "eu" in rollout
+		if s, _ := parseSelection(right, nil); s.path != nil { // a membership test, such as "eu" in rollout
 			return &workflows.Cond{Op: "has", Path: append(s.path, wildcardKey)}
 		}
 	}

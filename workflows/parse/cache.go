@@ -23,9 +23,9 @@ type Cache struct {
 type cacheEntry struct {
 	doc              Document
 	value            any
-	dependencyDigest string // see Checker.Beside
-	templateKey      string // see templateKeyOf
-	wasActive        bool   // errors do not reject an active document
+	dependencyDigest string // digest of the documents that this one depends on; see Checker.Beside
+	templateKey      string // identifies the templates that the document extends; see templateKeyOf
+	wasActive        bool   // the document was active when checked, so errors did not reject it
 	problems         []workflows.Problem
 	size             int // bytes of source, including templates
 }
@@ -162,7 +162,7 @@ func (k *cacheEntry) isValidFor(u *documentUnit, checker *workflows.Checker) boo
 	if k.templateKey != u.templateKey {
 		return false
 	}
-	if Failed(k.problems) { // hints can mention any other document
+	if Failed(k.problems) { // error hints can mention any other document, so the whole catalog must be unchanged
 		return k.wasActive == u.active && k.dependencyDigest == checker.Everything()
 	}
 	return k.dependencyDigest == u.dependencyDigest
@@ -192,7 +192,7 @@ func (c *Cache) store(units []*documentUnit) {
 		if Failed(k.problems) {
 			k.dependencyDigest = checker().Everything()
 		} else if w, ok := u.value.(*workflows.Workflow); ok && slices.ContainsFunc(w.Reads, readsDeployed) {
-			k.dependencyDigest = checker().Beside(w) // the environments that it reads are known only after compilation
+			k.dependencyDigest = checker().Beside(w) // recompute the digest, because deployed() reads are known only after compilation
 		}
 		u.cached = k
 		c.entries[u.doc.Digest] = append(slices.DeleteFunc(c.entries[u.doc.Digest], dead), weak.Make(k))

@@ -282,7 +282,7 @@ func (c *compiler) compileInput(d *workflows.Data, sc *scope, path string, want 
 func (c *compiler) compileSecretInput(d *workflows.Data, sc *scope, path string) {
 	before := len(c.unit.dec.problems)
 	c.compileInput(d, sc, path, "string", "")
-	if sc.secretInputs == nil { // a trigger, which package workflows already reports
+	if sc.secretInputs == nil { // the value is in a trigger, and package workflows already reports secret inputs there
 		return
 	}
 	refs := d.Refs()

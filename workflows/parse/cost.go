@@ -101,7 +101,7 @@ func (c *compiler) checkCost(sc *scope, checked *cel.Ast, at exprLocator) {
 		at.errorAt(0, "too-deep", fmt.Sprintf("macros are nested %d levels deep; the limit is %d", deep, maxMacroDepth), "split the expression")
 		return
 	}
-	estimate, err := baseEnv().EstimateCost(checked, sizeEstimator{sc}) // estimates need no variables, and each extended environment would build its own models
+	estimate, err := baseEnv().EstimateCost(checked, sizeEstimator{sc}) // use the base environment: estimates need no variables, and each extended one would rebuild the cost models
 	if err != nil {
 		at.errorAt(0, "internal", "cannot estimate the cost of the expression: "+err.Error(), "this is a bug in Penstock; please report it")
 		return
@@ -220,7 +220,7 @@ func estimateTypeSize(t *cel.Type, inside bool) cost.SizeEstimate {
 	switch t.Kind() {
 	case types.StringKind, types.BytesKind:
 		return cost.SizeEstimate{Max: text}
-	case types.DynKind, types.AnyKind, types.TypeParamKind: // a string or a list of strings
+	case types.DynKind, types.AnyKind, types.TypeParamKind: // assume that a dynamic value is a string or a list of strings
 		return cost.SizeEstimate{Max: items, Elem: &cost.SizeEstimate{Max: min(items, assumedNameBytes)}}
 	case types.ListKind:
 		return cost.SizeEstimate{Max: items, Elem: of(0)}
@@ -284,7 +284,7 @@ func maxMatchLength(re *syntax.Regexp) uint64 {
 	var n uint64
 	switch re.Op {
 	case syntax.OpLiteral:
-		n = uint64(utf8.UTFMax * len(re.Rune)) // another case of a letter can have a longer encoding
+		n = uint64(utf8.UTFMax * len(re.Rune)) // with case folding, a matching letter can have a longer UTF-8 encoding
 		if re.Flags&syntax.FoldCase == 0 {
 			n = uint64(len(string(re.Rune)))
 		}
@@ -359,12 +359,12 @@ func costModels() cel.EnvOption {
 	items := cost.ElemTotal(target)
 	add(cost.AtMost(items), cost.Sum(target, read(result)), "list_join")
 	add(cost.AtMost(cost.Sum(items, cost.Mul(target, first))), cost.Sum(target, read(result)), "list_join_string")
-	parts := func(text cost.QuantityExpr) cost.QuantityExpr { // the parts are no longer than the string in total
+	parts := func(text cost.QuantityExpr) cost.QuantityExpr { // estimates the list that split returns, whose parts are no longer than the string
 		return cost.List(cost.AtMost(cost.Min(text, cost.Const(assumedListItems))), cost.AtMost(cost.Min(text, cost.Const(assumedNameBytes))))
 	}
 	add(parts(target), cost.Sum(read(target), cost.Scale(result, 0.5)), "string_split_string", "string_split_string_int")
 
-	found := cost.Mul(read(target), read(first)) // as for contains
+	found := cost.Mul(read(target), read(first)) // indexOf and lastIndexOf cost the same as contains
 	add(nil, found, "string_index_of_string", "string_index_of_string_int", "string_last_index_of_string", "string_last_index_of_string_int")
 	replaced := func(text, by cost.QuantityExpr) cost.QuantityExpr {
 		return cost.AtMost(cost.Mul(cost.Sum(text, one), cost.Sum(by, one)))
@@ -387,7 +387,7 @@ func stringSizeLimits() cel.EnvOption {
 		s, _ := v.(types.String)
 		return string(s)
 	}
-	long := map[string]func(args []ref.Val) int{ // approximate result length
+	long := map[string]func(args []ref.Val) int{ // each function approximates the length of its result
 		"join": func(args []ref.Val) int {
 			list, _ := args[0].(traits.Sizer)
 			if list == nil {

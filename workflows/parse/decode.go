@@ -222,7 +222,7 @@ func (d *decoder) decodeByKind(at, n *yaml.Node, v reflect.Value, path string) {
 			d.reportWrongType(at, n, path, "a number", "")
 			return
 		}
-		if f == 0 { // 0 is indistinguishable from unset
+		if f == 0 { // reject 0, because it is indistinguishable from an omitted key
 			d.errorAt(at, path, "wrong-value", lastKey(path)+" cannot be 0", "omit it to use the default")
 			return
 		}
@@ -317,7 +317,7 @@ func (d *decoder) decodeSequence(at, n *yaml.Node, v reflect.Value, path string)
 		d.nodesByPath[at] = keyValueNodes{value: item}
 		d.decodeValue(item, elem, at)
 		if elem.Kind() == reflect.Pointer && elem.IsNil() {
-			elem.Set(reflect.New(elem.Type().Elem())) // spares later code the nil checks
+			elem.Set(reflect.New(elem.Type().Elem())) // allocate the element so that later code needs no nil checks
 		}
 		out = reflect.Append(out, elem)
 	}

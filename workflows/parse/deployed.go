@@ -11,8 +11,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// deployedMacro rewrites deployed("staging") to an index of the hidden variable. It
-// is a macro and not a name, so a state can still be called deployed.
+// deployedMacro rewrites deployed("staging") to a lookup in the hidden variable
+// workflows.DeployedScope. It is a macro rather than a variable, so a state can
+// still be named deployed.
 var deployedMacro = cel.GlobalMacro("deployed", 1, func(f cel.MacroExprFactory, _ ast.Expr, args []ast.Expr) (ast.Expr, *cel.Error) {
 	if _, ok := stringLiteral(args[0]); !ok {
 		return nil, f.NewError(args[0].ID(), `deployed() takes the name of an environment as a string literal: deployed("staging")`)
@@ -29,7 +30,7 @@ func readsDeployed(ref []string) bool { return ref[0] == workflows.DeployedScope
 // the permission check.
 func (in *exprLinter) checkDeployedCalls() {
 	if !in.sc.allowedNames[workflows.DeployedScope] {
-		return // reported as an unknown name
+		return // deployed() is not in scope here, which is reported as an unknown name
 	}
 	fromMacro := map[int64]bool{}
 	ast.PreOrderVisit(in.checked.Expr(), ast.NewExprVisitor(func(e ast.Expr) {

@@ -94,8 +94,8 @@ func TestDeployed_Eval(t *testing.T) {
 		`deployed("staging").at.getFullYear()`:             int64(2026),
 		`has(deployed("production").artifact)`:             false,
 		`deployed("production").?artifact.orValue("none")`: "none",
-		`deployed("production").artifact`:                  nil, // nothing is deployed
-		`has(deployed("stage").artifact)`:                  nil, // not looked up, which is not the same as empty
+		`deployed("production").artifact`:                  nil, // fails because nothing is deployed in production
+		`has(deployed("stage").artifact)`:                  nil, // fails because the scope has no entry for stage, which differs from an empty environment
 	} {
 		p, problems := Expression(c, c.Workflows["promote"], source)
 		if p == nil {
@@ -183,7 +183,7 @@ spec:
 
 func TestCache_RechecksDeployedEnvironments(t *testing.T) {
 	var cache Cache
-	var sets []*Set // the cache holds its entries weakly
+	var sets []*Set // keep the sets alive, because the cache holds its entries weakly
 	for i, present := range []bool{false, true, false, true, true, false} {
 		environments := deployedEnvironments + "---\napiVersion: penstock/v1\nkind: Channel\nmetadata: {name: c" + string(rune('a'+i)) + "}\n"
 		if !present {

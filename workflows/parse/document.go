@@ -28,18 +28,18 @@ type documentUnit struct {
 	rejected bool
 	file     File
 
-	active   bool        // it is active and unchanged, so errors do not reject it
-	compiled bool        // all of its expressions have programs
+	active   bool        // the document is active and unchanged, so errors do not reject it
+	compiled bool        // all of the document's expressions have programs
 	cached   *cacheEntry // if set, value is already compiled
 
-	dependencyDigest  string // see Checker.Beside
+	dependencyDigest  string // digest of the documents that this one depends on; see Checker.Beside
 	duplicate         bool   // an earlier document has the same kind and name
-	dependsOnRejected bool   // set only if it is active
+	dependsOnRejected bool   // the document is active and depends on a rejected document
 
-	reading workflows.Reading // analysis of its expressions; cleared after the checks
+	reading workflows.Reading // analysis of the document's expressions; cleared after the checks
 
-	templates   []*source // the templates that it extends, nearest first
-	templateKey string    // see templateKeyOf
+	templates   []*source // the templates that the document extends, nearest first
+	templateKey string    // cache key for those templates; see templateKeyOf
 }
 
 // decodeDocument decodes a document merged with the templates that it extends.

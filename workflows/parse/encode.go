@@ -96,7 +96,7 @@ func encodeValue(v reflect.Value) *yaml.Node {
 			switch value := encodeValue(v.Index(i)); {
 			case value != nil:
 				n.Content = append(n.Content, value)
-			case v.Index(i).Kind() == reflect.Pointer: // an empty task answer
+			case v.Index(i).Kind() == reflect.Pointer: // encode an empty struct, such as a TaskAnswer, as {}
 				n.Content = append(n.Content, &yaml.Node{Kind: yaml.MappingNode, Style: yaml.FlowStyle})
 			default:
 				n.Content = append(n.Content, scalarNode(v.Index(i).Interface()))
@@ -124,7 +124,8 @@ func encodeMap(v reflect.Value) *yaml.Node {
 	return useFlowIfShort(n)
 }
 
-// maxFlowWidth is the length from which a node uses block style.
+// maxFlowWidth is the length at which a node becomes too long for flow style and
+// uses block style.
 const maxFlowWidth = 100
 
 // useFlowIfShort switches a node to flow style if it fits on one line.
@@ -271,7 +272,7 @@ func (u *documentUnit) applyEdit(e workflows.Edit) {
 	}
 	above := spot.key
 	if above == nil && len(n.Content) > 0 {
-		above = n.Content[0] // a list element has no key
+		above = n.Content[0] // a list element has no key, so put the comment above its first child
 	}
 	if above != nil {
 		above.HeadComment = appendCommentLines(above.HeadComment, e.Above)

@@ -18,7 +18,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Hidden scope variables behind the functions whose results depend on the run.
+// Names of the hidden scope variables that implement the functions whose results
+// depend on the run.
 const (
 	visitsName   = "visits__"   // visits("build"): visit count by state (int64); a missing state was never entered
 	enteredName  = "entered__"  // entered("build"): whether each state was ever entered (bool)
@@ -223,7 +224,7 @@ func stateType(c *workflows.Catalog, sh *typeProvider, s *workflows.State) *cel.
 // scopeAt returns the scope of a position, which has now, deployed() and the given
 // states and names.
 func (w *workflowEnv) scopeAt(position string, states []string, names ...string) *scope {
-	key := position + " " + strings.Join(names, " ") // a position sees either all states or none
+	key := position + " " + strings.Join(names, " ") // states is not part of the key, because a position sees either all states or none
 	if w.scopes[key] == nil {
 		w.scopes[key] = w.newScope(position, states, names...)
 	}

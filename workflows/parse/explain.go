@@ -113,7 +113,7 @@ func (w *subexprCollector) visit(e ast.Expr, bound []string, depth int) {
 		depth++
 	}
 	if constantPath(written) != nil {
-		return // the prefixes of a path add nothing
+		return // do not list the prefixes of a field path as separate parts
 	}
 	bound = append(slices.Clone(bound), w.loopVars[e.ID()]...)
 	for _, child := range operands(written) {
@@ -203,7 +203,7 @@ func childExprs(e ast.Expr) []ast.Expr {
 		}
 		return out
 	case ast.ComprehensionKind:
-		return []ast.Expr{e.AsComprehension().IterRange()} // for a comprehension, only its range
+		return []ast.Expr{e.AsComprehension().IterRange()} // the range is the only part of a comprehension with a single value
 	}
 	return nil
 }

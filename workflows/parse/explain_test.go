@@ -88,9 +88,9 @@ func TestExplain_Residual(t *testing.T) {
 		{`inputs.l.exists(s, s == inputs.s) && build.passed > inputs.n`, []string{"build.passed"}, `build.passed > 3`},
 		{`inputs.l.exists(s, s == inputs.s) && build.passed > inputs.n`, []string{"inputs.l"}, `inputs.l.exists(s, s == "x")`},
 		{`inputs.l.filter(s, s != inputs.s && !(s in run.authors)).size() >= 2`, []string{"inputs.l"}, `inputs.l.filter(s, s != "x" && !(s in ["ana"])).size() >= 2`},
-		{`inputs.n == 4 && build.passed > 3`, []string{"build"}, ``}, // already false
-		{`inputs.n == 3 || build.passed > 3`, []string{"build"}, ``}, // already true
-		{`build.passed > 3`, []string{"error"}, ``},                  // not read
+		{`inputs.n == 4 && build.passed > 3`, []string{"build"}, ``}, // the known operand makes the result false
+		{`inputs.n == 3 || build.passed > 3`, []string{"build"}, ``}, // the known operand makes the result true
+		{`build.passed > 3`, []string{"error"}, ``},                  // the expression does not read the unknown path
 		{`inputs.n == 3 ? build.passed > 3 : now > run.startedAt`, []string{"build", "now"}, `build.passed > 3`},
 		{`visits("build") < 3 && outcome == "failed"`, []string{"outcome"}, `outcome == "failed"`},
 		{`1 / (inputs.n - 3) == 1 && build.passed > 3`, []string{"build"}, `1 / 0 == 1 && build.passed > 3`},

@@ -19,8 +19,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Limits on a document. Each expression is compiled separately, and each problem
-// needs a search for its position.
+// Limits on the expressions of a document. They are needed because each expression
+// is compiled separately, and each problem needs a search for its position.
 const (
 	maxExpressions      = 2000
 	maxExpressionLength = 64 << 10 // in characters
@@ -88,14 +88,14 @@ func (c *compiler) compileAndCheck(n *yaml.Node, offset int, source string, sc *
 	if issues.Err() != nil {
 		for i, e := range issues.Errors() {
 			if i == 5 {
-				break // one mistake can cause many errors
+				break // stop early, because one mistake can cause many errors
 			}
 			place := byteOffset(source, e.Location.Line(), e.Location.Column())
 			if m := celUndefinedFieldPattern.FindStringSubmatch(e.Message); m != nil {
 				place = fieldOffset(source, place, m[1])
 			}
 			if m := celUndeclaredPattern.FindStringSubmatch(e.Message); m != nil && namespacedCallPattern.MatchString(source[min(place, len(source)):]) && slices.ContainsFunc(functionNames(), func(f string) bool { return strings.HasPrefix(f, m[1]+".") }) {
-				continue // math.max(): the next error is about the function
+				continue // for a call such as math.max(), skip the error about the namespace; the next one names the function
 			}
 			code, message, hint := sc.translateCELError(e.Message, source[min(place, len(source)):])
 			at.errorAt(place, code, message, hint)
@@ -264,14 +264,14 @@ func (sc *scope) translateCELError(message, source string) (code, text, hint str
 
 // suggestFunction returns the hint for an unknown function.
 func suggestFunction(name string) string {
-	if name == "deployed" { // with the wrong number of arguments
+	if name == "deployed" { // deployed() was called with the wrong number of arguments
 		return `it takes the name of one environment: deployed("staging")`
 	}
 	near := workflows.Nearest(name, functionNames())
 	switch near {
 	case "":
 		return ""
-	case name: // a macro called with the wrong arguments
+	case name: // the name exists, so it is a macro that was called with the wrong arguments
 		return near + " is called on a list, with a variable for its elements: list." + near + "(x, x > 0)"
 	}
 	return "did you mean " + near + "()?"
@@ -344,7 +344,7 @@ func (in *exprLinter) checkCall(e ast.Expr) {
 			in.checkTimezone(args[0])
 		}
 	case operators.OptIndex:
-		in.checkEnumComparison(args[0], args[1]) // visits("state")
+		in.checkEnumComparison(args[0], args[1]) // macros such as visits("state") expand to an optional index
 	case "sets.contains", "sets.intersects", "sets.equivalent":
 		in.checkRoleComparison(args[0], args[1])
 		in.checkRoleComparison(args[1], args[0])

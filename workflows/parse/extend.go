@@ -127,7 +127,7 @@ func (s *source) mergeTemplates(root *yaml.Node) (*yaml.Node, *workflows.Problem
 	for _, t := range s.templates {
 		tree, problem := parseYAML(t)
 		if problem != nil {
-			break // reported for the template itself
+			break // the syntax error is reported for the template itself
 		}
 		shiftLines(tree, before)
 		before += len(t.ownLines())
@@ -195,7 +195,7 @@ func (p *patcher) merge(base, patch *yaml.Node, depth int) *yaml.Node {
 		default:
 			out.Content[j], out.Content[j+1] = key, p.merge(out.Content[j+1], value, depth+1)
 		}
-		delete(at, key.Value) // keeps a duplicate key, so that the decoder reports it
+		delete(at, key.Value) // a duplicate of this key is then appended instead of merged, so that the decoder reports it
 	}
 	out.Content = slices.DeleteFunc(out.Content, func(n *yaml.Node) bool { return n == nil })
 	return &out

@@ -75,7 +75,7 @@ func TestFolder_RereadsChangedFiles(t *testing.T) {
 	if got := read(); string(got.Content) != "2" {
 		t.Errorf("written in place: %q", got.Content)
 	}
-	other := writeFile(t, t.TempDir(), "a.yaml", "3") // same size and modification time as the first, which some programs preserve
+	other := writeFile(t, t.TempDir(), "a.yaml", "3") // a replacement file with the same size and modification time, as some programs produce
 	if err := os.Chtimes(at, long, long); err != nil {
 		t.Fatal(err)
 	}

@@ -67,8 +67,8 @@ func sum(list, total ref.Val) ref.Val {
 	return total
 }
 
-// average fails for an empty list, because any default could make a rule pass by
-// accident.
+// average returns the mean of a list of numbers. It fails for an empty list, because
+// any default could make a rule pass by accident.
 func average(list ref.Val) ref.Val {
 	total, ok := sum(list, types.Double(0)).(types.Double)
 	if !ok {
@@ -206,7 +206,8 @@ func typedUnaryBinding[T ref.Val](f func(T) ref.Val) cel.OverloadOpt {
 }
 
 // abbreviate truncates text to limit bytes and marks the cut with an ellipsis. Runs
-// store the result in their explanations, so the cut must not move.
+// store the result in their explanations, so its output must not change between
+// releases.
 func abbreviate(text string, limit int) string {
 	if len(text) <= limit {
 		return text

@@ -6,7 +6,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-// Users had declared their own image kind before it became built in.
+// A user-defined task kind named image must keep working, because users declared it
+// before the built-in kind existed.
 func TestTaskKind_CustomImageKindOverridesBuiltin(t *testing.T) {
 	set, problems := parse.Files([]parse.File{{Name: "k.yaml", Content: []byte(`
 apiVersion: penstock/v1

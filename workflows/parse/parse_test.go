@@ -157,7 +157,7 @@ func TestLoad_RoundTrip(t *testing.T) {
 func TestLoad_KeepsFilePositions(t *testing.T) {
 	text := "---\n" + envDoc + "---\n" + workflowDoc
 	set, _ := parseOneFile(t, text)
-	_, problems := Load(set.Documents[1:]) // without the environment
+	_, problems := Load(set.Documents[1:]) // load the workflow without the environment that it needs
 	if len(problems) != 1 || problems[0].Pos.Line != 13 || problems[0].Pos.File != "f.yaml" {
 		t.Errorf("problems:\n%s", Text(problems))
 	}

@@ -74,7 +74,7 @@ func normalizeForJSON(v any) any {
 		}
 	case nil, string, bool, int, int64, float64:
 	default:
-		return fmt.Sprint(x) // a date
+		return fmt.Sprint(x) // YAML dates become strings in JSON
 	}
 	return v
 }

@@ -91,12 +91,13 @@ const (
 type Header struct {
 	Format int    `json:"f"`
 	Kind   string `json:"kind"`
-	Writer string `json:"w"` // instance
+	Writer string `json:"w"` // name of the engine instance that wrote the message
 	At     int64  `json:"t"` // milliseconds, by the writer's clock
 	// Pos is the sequence of LOG up to which everything is in the audit log,
 	// this message included.
 	Pos uint64 `json:"pos"`
-	// Open means that the group is incomplete and more parts follow.
+	// Open means that this message belongs to a group of messages, and that more of them
+	// follow.
 	Open bool   `json:"open,omitempty"`
 	Prev string `json:"prev,omitempty"` // digest of the message before; empty for the first
 	VP   int    `json:"vp"`             // partition; negative if the message belongs to none
@@ -107,8 +108,8 @@ type Header struct {
 	To      uint64      `json:"to,omitempty"`
 	Part    int         `json:"part,omitempty"`
 	Parts   int         `json:"parts,omitempty"`
-	Missing [][2]uint64 `json:"missing,omitempty"` // sequences that were not in LOG when it was read; in part 1
-	Probes  [][2]uint64 `json:"probes,omitempty"`  // sequences at which LOG has a probe and no record; in part 1
+	Missing [][2]uint64 `json:"missing,omitempty"` // ranges of sequences that were not in LOG when it was read; set only in part 1
+	Probes  [][2]uint64 `json:"probes,omitempty"`  // ranges of sequences that hold write probes instead of records; set only in part 1
 	Breaks  []Break     `json:"breaks,omitempty"`
 	Records []Stored    `json:"records,omitempty"`
 
@@ -126,7 +127,8 @@ type Stored struct {
 	Size int    `json:"n"` // bytes
 }
 
-// Break is a record that does not follow the one before it.
+// Break identifies a record whose version or hash does not follow from the previous
+// record of its aggregate.
 type Break struct {
 	Seq uint64 `json:"s"`
 	Why string `json:"why"`
@@ -149,15 +151,16 @@ type Note struct {
 // Epoch records that a stopped partition was resumed.
 type Epoch struct {
 	Partition int    `json:"partition"`
-	Stopped   string `json:"stopped"` // why it was stopped
+	Stopped   string `json:"stopped"` // why the partition was stopped
 	By        string `json:"by"`
-	Reason    string `json:"reason"` // the reason that By gave
+	Reason    string `json:"reason"` // the reason that the user gave for resuming
 	Time      int64  `json:"time"`
 	// Last and Hash identify the partition's newest record at the time it resumed. The
 	// remaining fields describe what is known to be missing.
 	Last uint64 `json:"last"`
 	Hash string `json:"hash,omitempty"`
-	// Checkpoint is the newest record that an owner knew of.
+	// Checkpoint is the sequence of the newest record that the partition's owner knew
+	// of.
 	Checkpoint     uint64     `json:"checkpoint,omitempty"`
 	CheckpointHash string     `json:"checkpointHash,omitempty"`
 	Lost           []Affected `json:"lost,omitempty"`
@@ -310,7 +313,7 @@ type Raw struct {
 	Data    []byte
 }
 
-// Out is a message to be stored.
+// Out is an encoded message that is ready to be appended to the audit log.
 type Out struct {
 	Subject string
 	Data    []byte
@@ -360,7 +363,7 @@ func Scan(ctx context.Context, s Store, q Query, fn func(*Message) error) error 
 func Diary(ctx context.Context, s Store, q Query, fn func(*Message) error) error {
 	q.Filters = []string{noteFilter, epochFilter}
 	return Scan(ctx, s, q, func(m *Message) error {
-		if m.Kind == KindLog { // a group without records
+		if m.Kind == KindLog { // a group that holds no records also uses these subjects
 			return nil
 		}
 		return fn(m)

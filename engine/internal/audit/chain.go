@@ -35,7 +35,7 @@ func newChain() *chainChecker {
 // predecessor, so that each break is reported once.
 func (c *chainChecker) check(t *pendingRecord) error {
 	if t.key == "" {
-		return nil // an owner record
+		return nil // records of partition ownership are not hash-chained
 	}
 	h, err := record.DecodeHead(t.Data)
 	key := maphash.String(c.seed, t.Subject)
@@ -64,7 +64,7 @@ func (c *chainChecker) check(t *pendingRecord) error {
 		hash = hex.EncodeToString(before.hash[:])
 	}
 	switch {
-	case !known && h.V != 1: // its predecessor is unknown
+	case !known && h.V != 1: // the previous record is not cached, so there is nothing to compare
 		return nil
 	case h.V != before.v+1:
 		return fmt.Errorf("%w: version %d follows version %d", errChain, h.V, before.v)

@@ -143,7 +143,8 @@ func TestEndedAggregateAgeUsesStorageTime(t *testing.T) {
 	}
 }
 
-// During an upgrade, a newer engine may write records that this one cannot read.
+// During an upgrade, a newer engine may write records that this engine cannot read.
+// Such records must not stop a partition.
 func TestNewerRecordFormatStopsNoPartition(t *testing.T) {
 	l := newLogFixture(t)
 	f := newRecordBuilder(t, l)
@@ -164,7 +165,8 @@ func TestNewerRecordFormatStopsNoPartition(t *testing.T) {
 }
 
 // An attacker who changes a stored record can recompute the later hashes and claim
-// that another version decided it. The audit log still has the original.
+// that another version of Penstock wrote it. Verification still detects the change,
+// because the audit log has the original record.
 func TestRewrittenChainIsDetected(t *testing.T) {
 	l := newLogFixture(t)
 	f := newRecordBuilder(t, l)

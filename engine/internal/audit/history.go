@@ -120,19 +120,19 @@ func Altered(ctx context.Context, s Store, list []journal.Entry, since time.Time
 // in LOG.
 type Superseded struct {
 	VP        int
-	Aggregate string // its type
+	Aggregate string // aggregate type, such as run or event
 	Subject   string
 	Seq       uint64
 	Data      []byte
-	Message   uint64 // sequence of the audit log message that contains it
-	First     bool   // it is the aggregate's first record
+	Message   uint64 // sequence of the audit log message that contains the record
+	First     bool   // whether this is the aggregate's first record
 	// Ended means that this record ended the aggregate. It can be removed from LOG too,
 	// once the aggregate's start can no longer be retried.
 	Ended bool
 }
 
-// versionsPerCompaction is how often, in records, the older records of aggregates that
-// never end are superseded: environments, keys and schedules.
+// versionsPerCompaction is the number of records between compactions of aggregates
+// that never end, such as environments, concurrency keys and schedules.
 const versionsPerCompaction = 64
 
 // Done reads the audit log from message from up to the time until, and calls fn for
@@ -157,7 +157,7 @@ func Done(ctx context.Context, s Store, from uint64, until time.Time, fn func(Su
 		for _, e := range m.Entries() {
 			h, err := record.DecodeHead(e.Data)
 			if e.Key == "" || err != nil {
-				continue // keep it; verification reports decoding errors
+				continue // leave the record in LOG; verification reports decoding errors
 			}
 			ended, superseding := supersedes(h)
 			if !superseding {

@@ -7,8 +7,9 @@ import (
 )
 
 // Lost returns the partitions whose records in LOG are missing or differ from the
-// audit log, with the reason each must stop. It compares the tail of the audit log,
-// and includes earlier losses that no epoch has confirmed.
+// audit log, with the reason that each must stop. It compares LOG with the tail of
+// the audit log. It also includes earlier losses that no operator has acknowledged
+// by starting an epoch.
 func Lost(ctx context.Context, s Store, log Source) (map[int]error, error) {
 	lost := map[int]error{}
 	err := Scan(ctx, s, Query{Filters: []string{epochFilter}}, func(m *Message) error {

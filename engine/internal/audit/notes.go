@@ -55,7 +55,7 @@ func (n *Notes) Add(ctx context.Context, note Note) error {
 	n.mu.Unlock()
 	defer n.adding.Done()
 	select {
-	case n.queue <- note: // even if ctx has ended, because the action already happened
+	case n.queue <- note: // queue the note even if ctx is done, because the action has already happened
 		return nil
 	default:
 	}

@@ -38,8 +38,8 @@ type verifierLog interface {
 
 // problem is a verification finding in a partition.
 type problem struct {
-	seq   uint64 // of the record in LOG
-	at    uint64 // of the message in the audit log; 0 for what only LOG has
+	seq   uint64 // sequence of the record in LOG
+	at    uint64 // sequence of the audit log message; 0 if the record is only in LOG
 	fatal bool   // the record was definitely lost or changed
 	text  string
 	lost  *Affected
@@ -55,7 +55,7 @@ type partitionCheck struct {
 	replayed map[string]replayState
 	differ   map[uint64]problem // records that differ in LOG
 	found    []problem
-	epoch    *Epoch // the newest
+	epoch    *Epoch // the partition's newest epoch
 	epochAt  uint64
 	unread   error // error reading definitions; does not imply a bad record
 }
@@ -94,7 +94,7 @@ func (p *partitionCheck) addLogRecord(ctx context.Context, key string, e journal
 	p.log[e.Seq] = [16]byte(hash[:16])
 }
 
-// span notes that LOG has a record of an aggregate.
+// span extends the range of versions that LOG is known to hold for an aggregate.
 func (p *partitionCheck) span(key string, e journal.Entry) {
 	s := p.spans[key]
 	s.add(e)
@@ -259,7 +259,8 @@ func (p *partitionCheck) compare(ctx context.Context) error {
 			if s.damaged || s.describeMissing(f.v, removable) == "" {
 				break
 			}
-			// The janitor may have removed records while they were read.
+			// Check LOG again, because the janitor may have removed records while they were
+			// being read.
 			var err error
 			if s, err = p.spanOf(ctx, key); err != nil {
 				return err
@@ -274,8 +275,9 @@ func (p *partitionCheck) compare(ctx context.Context) error {
 	return nil
 }
 
-// describeMissing describes what LOG lacks of an aggregate that has version v in the
-// audit log, or returns "". removable means that all its records may have expired.
+// describeMissing describes the records of an aggregate that are missing from LOG,
+// given that the audit log has version v. It returns "" if none are missing.
+// removable means that all of the aggregate's records may have expired.
 func (s span) describeMissing(v int64, removable bool) string {
 	switch {
 	case s.count == 0 && removable:
@@ -296,7 +298,8 @@ func (p *partitionCheck) spanOf(ctx context.Context, key string) (s span, err er
 	return s, err
 }
 
-// conclude sorts the findings into open problems and those that an epoch confirmed.
+// conclude divides the problems into unresolved ones and those that an operator
+// acknowledged by starting an epoch.
 func (p *partitionCheck) conclude() {
 	slices.SortFunc(p.found, func(a, b problem) int { return cmp.Or(cmp.Compare(a.seq, b.seq), strings.Compare(a.text, b.text)) })
 	for _, pr := range p.found {

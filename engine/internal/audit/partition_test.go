@@ -47,7 +47,7 @@ spec:
   permissions: [{roles: [managers], allow: [run.approve, run.cancel, run.start, environment.hold]}]
 `
 
-// recordBuilder writes records the way an owner does.
+// recordBuilder writes records the same way as the engine that owns a partition.
 type recordBuilder struct {
 	*logFixture
 	cat    *workflows.Catalog
@@ -244,7 +244,7 @@ func TestStoreTamperingIsDetected(t *testing.T) {
 		who := displayName(strings.TrimPrefix(e.Subject, fmt.Sprintf("penstock.log.%d.", vp)))
 		first := !slices.ContainsFunc(all[:i], func(o journal.Entry) bool { return o.Subject == e.Subject })
 		last := !slices.ContainsFunc(all[i+1:], func(o journal.Entry) bool { return o.Subject == e.Subject })
-		if !first || last { // a first record that is followed by others may have been purged
+		if !first || last { // skip an aggregate's first record if it has later ones: removing it looks like normal compaction
 			r := f.verify(filteredLog{l.log, func(o journal.Entry) bool { return o.Seq != e.Seq }}, vp)
 			if r.Broken() == nil || !strings.Contains(r.Broken().Error(), who) {
 				t.Errorf("record %d of %s was taken out: %v", i, who, r.Problems)
@@ -288,12 +288,13 @@ func TestForgedRecordIsDetected(t *testing.T) {
 	if !strings.Contains(strings.Join(got.Problems, "\n"), "the replay differs in its response") {
 		t.Errorf("got %v", got.Problems)
 	}
-	if got.Broken() != nil { // it could also be a bug in the core, and nothing was altered
+	if got.Broken() != nil { // a replay mismatch may be an engine bug, so it must not stop the partition
 		t.Errorf("the partition is stopped: %v", got.Broken())
 	}
 }
 
-// An upgrade may reword a response. That is only counted.
+// A different version of the engine may word a response differently. Such a mismatch
+// is counted but is not reported as a problem.
 func TestMismatchFromOtherCoreVersionIsOnlyCounted(t *testing.T) {
 	l := newLogFixture(t)
 	f := newRecordBuilder(t, l)
@@ -332,7 +333,7 @@ func TestEpochResumesPartition(t *testing.T) {
 	if err := PutEpoch(t.Context(), l.audit, "a", epoch, time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	// It continues from version 1, which is what the store has.
+	// The run continues from version 1, the last version that is left in the store.
 	r1, err := l.log.History(t.Context(), events.LogSubject(record.Run, "x"))
 	if err != nil {
 		t.Fatal(err)

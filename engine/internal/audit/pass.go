@@ -18,7 +18,7 @@ type pass struct {
 	from       uint64 // LOG sequence from which the audit log is read
 	parts      map[int]*partitionCheck
 	vps        []int // keys of parts
-	maxTracked int   // aggregate limit; above it, some partitions wait for another pass
+	maxTracked int   // limit on aggregates in memory; above it, some partitions wait for another pass
 	tracked    int   // aggregates currently in memory
 }
 
@@ -65,7 +65,7 @@ func (v *Verifier) all(ctx context.Context, most int) (*Report, error) {
 	return sum, nil
 }
 
-// add adds what the verification of a partition found.
+// add merges the verification report of one partition into r.
 func (r *Report) add(of *Report) {
 	r.Records += of.Records
 	r.Aggregates += of.Aggregates

@@ -22,21 +22,22 @@ type logPosition struct {
 	digest string // digest of the last message
 	pos    uint64 // LOG sequence up to which the audit log is complete
 
-	// have holds the sequences after pos that a torn group has already stored; to is the
-	// highest of them.
+	// have holds the LOG sequences after pos that a partially written group of messages
+	// has already stored, and to is the highest of them.
 	have map[uint64]bool
 	to   uint64
 }
 
-// open reports whether a group is torn.
+// open reports whether the last group of messages was only partially written.
 func (p *logPosition) open() bool { return len(p.have) > 0 }
 
-// tailWindow is how many messages are read back at first. It is at least the size of
-// the largest group.
+// tailWindow is the number of messages initially read from the end of the audit log.
+// It is at least the size of the largest group of messages.
 const tailWindow = 512
 
-// findPosition reads the position from the last message, and from earlier ones if a
-// group is torn.
+// findPosition reads the position from the last message of the audit log. If the
+// last group of messages was only partially written, it also reads that group's
+// earlier messages.
 func findPosition(ctx context.Context, s Store) (logPosition, error) {
 	raw, err := s.Last(ctx)
 	if err != nil || raw.Seq == 0 {
@@ -55,7 +56,7 @@ func findPosition(ctx context.Context, s Store) (logPosition, error) {
 		if err != nil {
 			return p, err
 		}
-		if !t.begun && !t.whole { // the torn group begins further back
+		if !t.begun && !t.whole { // read further back to find the start of the partially written group
 			continue
 		}
 		p.have = map[uint64]bool{}
@@ -134,7 +135,7 @@ type tail struct {
 	entries map[uint64]tailEntry
 	low     uint64 // lowest sequence
 	whole   bool   // the tail covers the entire audit log
-	begun   bool   // the tail includes a message that leaves no group open
+	begun   bool   // the tail includes the last message of a complete group
 }
 
 type tailEntry struct {
@@ -143,7 +144,8 @@ type tailEntry struct {
 	key  string
 }
 
-// tailOf reads the last back messages up to p.
+// tailOf reads the end of the audit log, up to position p. back is the number of
+// messages to read.
 func tailOf(ctx context.Context, s Store, p logPosition, back uint64) (tail, error) {
 	t := tail{entries: map[uint64]tailEntry{}, whole: p.seq <= back}
 	err := Scan(ctx, s, Query{From: max(p.seq, back) - back + 1}, func(m *Message) error {

@@ -21,17 +21,17 @@ type Catalogs interface {
 	ByDigest(digest string) (*workflows.Catalog, error)
 }
 
-// replayState is an aggregate as of its last replayed record.
+// replayState is the state of an aggregate after its last replayed record.
 type replayState struct {
 	v     int64
 	hash  [sha256.Size]byte
 	seq   uint64
 	time  time.Time // when the last record was stored
-	at    uint64    // message of the audit log that has the last record; 0 when LOG has it
+	at    uint64    // sequence of the audit log message with the last record; 0 if it was read from LOG
 	state any
 	known bool // state is valid for version v
 	newer bool // has an unreadable record from a newer version of Penstock
-	ended bool // it has ended, and may begin again; its state is not kept
+	ended bool // the aggregate has ended, so its state is not kept; it may be resumed later
 
 	otherCore bool  // the last record is from another core version and replays differently
 	unread    error // why the last record's definitions could not be read
@@ -68,7 +68,7 @@ func replayRecord(before replayState, seq uint64, subject string, stored []byte,
 	case r.V != before.v+1 && (before.v > 0 || before.known):
 		wrong("version %d follows version %d: records are missing or out of order", r.V, before.v)
 		before.known = false
-	case r.V != before.v+1: // its earlier records were not read
+	case r.V != before.v+1: // the aggregate's earlier records were not read, so its state is unknown
 		before.known = false
 	case r.Prev != hex.EncodeToString(before.hash[:]):
 		wrong("record %d has previous hash %.12s, but the previous record has hash %s: one of them was changed", r.V, r.Prev, hex.EncodeToString(before.hash[:6]))
@@ -112,8 +112,9 @@ func hasEnded(state any) bool {
 	return false
 }
 
-// redecide repeats a record's decision and returns the differences, and whether they
-// are only in wording. An error means that the record's definitions are unavailable.
+// redecide recomputes a record from its input and the previous state. It returns the
+// differences from the stored record, and whether they are only in wording. An error
+// means that the record's definitions are unavailable.
 func redecide(before, state any, r *record.Record, stored []byte, defs Catalogs) (differ []string, onlyWording bool, err error) {
 	defer func() {
 		if p := recover(); p != nil { // a tampered state may violate the core's invariants

@@ -149,7 +149,7 @@ func readWithConsumer(ctx context.Context, st jetstream.Stream, cfg jetstream.Co
 	defer func() {
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		_ = st.DeleteConsumer(last, cons.CachedInfo().Name) // on failure, it expires automatically
+		_ = st.DeleteConsumer(last, cons.CachedInfo().Name) // if the deletion fails, the consumer expires automatically
 	}()
 	pending, count := cons.CachedInfo().NumPending, uint64(0)
 	for ctx.Err() == nil && count < pending {

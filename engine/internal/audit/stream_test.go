@@ -133,7 +133,8 @@ func TestAuditLog_JetStream(t *testing.T) {
 	}
 }
 
-// A writer that was overtaken while paused stores nothing.
+// If another writer appends while a writer is paused, the paused writer's next
+// append is rejected.
 func TestStaleWriterIsRejected(t *testing.T) {
 	l, _ := newServerFixture(t, t.TempDir())
 	l.appendNext("x")

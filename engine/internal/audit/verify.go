@@ -45,8 +45,8 @@ func (r *Report) end() {
 func VerifyLog(ctx context.Context, s Store) (*Report, error) {
 	r := &Report{}
 	var before Message
-	var digest string              // digest of before; "" if unknown
-	var seen []uint64              // sequences after before.Pos
+	var digest string              // digest of the previous message; "" if unknown
+	var seen []uint64              // LOG sequences seen since the previous message's position
 	var missing, empty [][2]uint64 // sequences without a record; empty also includes probes
 	err := s.Read(ctx, Query{}, func(raw Raw) error {
 		m, err := decode(raw)

@@ -81,17 +81,18 @@ func (o *WatchOptions) verifyPartition(ctx context.Context, vp int, told map[str
 type pacer struct {
 	share  float64
 	began  time.Time
-	rested time.Duration // total rest since began
+	rested time.Duration // total time slept in the current unit of work
 	last   time.Time
-	worked time.Duration // since the latest rest
+	worked time.Duration // time worked since the last sleep
 }
 
 // begin starts timing a unit of work.
 func (p *pacer) begin() { p.began, p.rested, p.last, p.worked = time.Now(), 0, time.Now(), 0 }
 
-// throttle is called during a unit of work and sleeps periodically. It counts only
-// local work. A longer gap between calls is time spent waiting for the store, which
-// owed accounts for after the unit has finished.
+// throttle is called repeatedly during a unit of work and sleeps to limit CPU use.
+// It counts at most 10ms of work per call, because a longer gap is time spent
+// waiting for the store. The owed method accounts for that time after the unit has
+// finished.
 func (p *pacer) throttle(ctx context.Context) error {
 	const enough = 10 * time.Millisecond
 	now := time.Now()
@@ -109,12 +110,13 @@ func (p *pacer) throttle(ctx context.Context) error {
 	return nil
 }
 
-// restFor returns how long to rest after working for the given time.
+// restFor returns how long to sleep after working for the given time.
 func (p *pacer) restFor(worked time.Duration) time.Duration {
 	return time.Duration(float64(worked) * (1/p.share - 1))
 }
 
-// owed returns the rest still due after the unit of work.
+// owed returns how much longer to sleep after a unit of work to stay within the
+// allowed fraction of time.
 func (p *pacer) owed() time.Duration {
 	return p.restFor(time.Since(p.began)-p.rested) - p.rested
 }

@@ -22,7 +22,7 @@ import (
 const (
 	groupBytes       = 4 << 20   // record bytes per group under load
 	partBytes        = 256 << 10 // record bytes per message, unless a single record is larger
-	maxPendingProbes = 720       // consecutive probes, which is one idle hour
+	maxPendingProbes = 720       // write probes to collect before storing them; one hour's worth on an idle LOG
 )
 
 // Source is the writer's view of LOG. journal.Journal implements it.
@@ -191,7 +191,7 @@ type group struct {
 	chain *chainChecker
 
 	at      logPosition
-	next    uint64 // sequence that comes next
+	next    uint64 // the next expected LOG sequence
 	entries []pendingRecord
 	size    int
 	missing [][2]uint64
@@ -204,12 +204,12 @@ type pendingRecord struct {
 	vp   int
 	key  string
 	hash [sha256.Size]byte
-	why  string // why it breaks the chain; empty if it does not
+	why  string // why the record breaks the hash chain; empty if it does not
 }
 
 // add handles the next record of LOG.
 func (g *group) add(ctx context.Context, e journal.Entry) error {
-	if e.Damaged { // the next record reports it as a gap
+	if e.Damaged { // skip it; its sequence is reported as missing when the next record arrives
 		return nil
 	}
 	if e.Seq > g.next {
@@ -244,13 +244,13 @@ func (g *group) add(ctx context.Context, e journal.Entry) error {
 			return err
 		}
 	}
-	if fault != nil { // stored first, so that it is reported only once
+	if fault != nil { // stop the partition only after storing the break, so that it is reported once
 		g.w.stop(t.vp, fmt.Errorf("%s, sequence %d: %w", e.Subject, e.Seq, fault))
 	}
 	return nil
 }
 
-// addProbe notes that LOG has a probe at a sequence.
+// addProbe records that a sequence of LOG holds a write probe instead of a record.
 func (g *group) addProbe(seq uint64) {
 	if n := len(g.probes); n > 0 && g.probes[n-1][1] == seq-1 {
 		g.probes[n-1][1] = seq
@@ -259,9 +259,9 @@ func (g *group) addProbe(seq uint64) {
 	g.probes = append(g.probes, [2]uint64{seq, seq})
 }
 
-// idle reports whether the group is not worth storing yet. A group with only probes is
-// stored occasionally, because probes can be removed only after the audit log has
-// passed them.
+// idle reports whether the group has nothing that needs storing yet. A group with
+// only write probes is still stored occasionally, because the janitor removes probes
+// only after the audit log has accounted for them.
 func (g *group) idle() bool {
 	if len(g.entries) > 0 {
 		return false
@@ -273,9 +273,10 @@ func (g *group) idle() bool {
 	return n < maxPendingProbes
 }
 
-// store stores what was read as one group.
+// store appends the pending records to the audit log as one atomic group of
+// messages.
 func (g *group) store(ctx context.Context) error {
-	if g.idle() || g.next <= g.at.to { // the rest of a torn group must be stored in one batch
+	if g.idle() || g.next <= g.at.to { // the remainder of a partially written group must be stored in one batch
 		return nil
 	}
 	msgs, digest, err := g.encode()

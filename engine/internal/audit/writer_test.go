@@ -204,8 +204,9 @@ func TestEveryRecordIsInTheAuditLogOnce(t *testing.T) {
 	}
 }
 
-// Two concurrent writers, one of which may be stale, store everything once and in
-// order. So does a writer whose writes fail, are torn or have an unknown outcome.
+// Two concurrent writers, one of which may be stale, store every record once and in
+// order. So does a writer whose writes fail, are partially stored or have an unknown
+// outcome.
 func TestFailingOrConcurrentWritersStoreEverythingOnce(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(40) {
@@ -227,7 +228,7 @@ func TestFailingOrConcurrentWritersStoreEverythingOnce(t *testing.T) {
 		for _, w := range writers {
 			work.Go(func() {
 				for ctx.Err() == nil {
-					_ = w.session(ctx) // skips Run's backoff
+					_ = w.session(ctx) // call session directly to skip the backoff in Run
 				}
 			})
 		}
@@ -299,7 +300,7 @@ func TestNewerRecordFormatIsStoredWithoutBreak(t *testing.T) {
 	l := newLogFixture(t)
 	first := *l.appendNext("x")
 	l.appendRaw(record.Run, "x", fmt.Sprintf(`{"f":%d,"agg":"run","id":"x","v":2}`, record.FormatVersion+1))
-	first.V, first.Prev = 3, strings.Repeat("1", 64) // an unknown predecessor
+	first.V, first.Prev = 3, strings.Repeat("1", 64) // the writer cannot check this hash, because the previous record is unreadable
 	l.appendRecord(&first)
 	l.appendNext("other")
 	l.runUntilCaughtUp(l.newWriter("a"))
@@ -597,7 +598,7 @@ func TestNotesDoNotCauseWriterWarnings(t *testing.T) {
 	go func() { defer close(over); w.Run(ctx) }()
 	l.appendNext("x")
 	l.waitFor(func() bool { return l.auditPosition() >= l.lastLogSeq() })
-	for heard := 0; heard < 5; { // the writer does not notice a note that arrives while it restarts
+	for heard := 0; heard < 5; { // keep adding notes, because the writer misses those that arrive while it restarts
 		if err := appendStandalone(ctx, l.audit, Header{Kind: KindNote, Writer: "b", VP: noteVP, Notes: []Note{{By: "marta", Verb: "auth.add"}}}, time.Now()); err != nil {
 			t.Fatal(err)
 		}

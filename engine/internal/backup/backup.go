@@ -127,7 +127,8 @@ func Write(ctx context.Context, conns Conns, o Options, w io.Writer) (*Manifest,
 		s.Account = p.account
 		m.Streams = append(m.Streams, s)
 	}
-	// Read last, because an engine may upgrade the store during the copy.
+	// Read the data format last, because an engine may upgrade the store during the
+	// copy.
 	var err error
 	if m.Format, err = broker.StoreFormat(ctx, conns[events.AccountEngine]); err != nil {
 		return nil, fmt.Errorf("backup: %w", err)

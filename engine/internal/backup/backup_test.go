@@ -58,7 +58,7 @@ func readStream(t *testing.T, nc *nats.Conn, stream string) map[uint64]string {
 	for seq := s.CachedInfo().State.FirstSeq; seq <= s.CachedInfo().State.LastSeq; seq++ {
 		m, err := s.GetMsg(t.Context(), seq)
 		if err != nil {
-			continue // a gap
+			continue // no message has this sequence
 		}
 		all[seq] = fmt.Sprint(m.Subject, m.Header, string(m.Data), m.Time.UnixNano())
 	}
@@ -88,7 +88,7 @@ func TestBackupUnderLoadRestoresConsistentAndStopped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := log.Purge(t.Context(), jetstream.WithPurgeSubject("penstock.log.7.run.r3"), jetstream.WithPurgeKeep(1)); err != nil { // gaps
+	if err := log.Purge(t.Context(), jetstream.WithPurgeSubject("penstock.log.7.run.r3"), jetstream.WithPurgeKeep(1)); err != nil { // purge some records to create gaps in the sequence
 		t.Fatal(err)
 	}
 	if err := b.EnsureTaskConsumer(t.Context(), events.DefaultPool, "build"); err != nil {
@@ -235,7 +235,7 @@ func TestFailedRestoreLeavesNoUsableData(t *testing.T) {
 		t.Errorf("stream %s is left", name)
 	}
 
-	// A killed restore does not clean up.
+	// Simulate a restore that was killed, which leaves its streams behind.
 	m, err := Verify(bytes.NewReader(file))
 	if err != nil {
 		t.Fatal(err)
@@ -308,7 +308,7 @@ func TestDamagedBackupIsRejectedBeforeRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, into := startBroker(t)
-	at := bytes.Index(good, []byte(pieceName(events.StreamLog, 1))) + 600 // past the tar header
+	at := bytes.Index(good, []byte(pieceName(events.StreamLog, 1))) + 600 // an offset inside the entry's content, past its tar header
 	flipped := bytes.Clone(good)
 	flipped[at] ^= 1
 	for name, c := range map[string]struct {

@@ -203,7 +203,7 @@ func (into Into) ensureEmpty(ctx context.Context, m *Manifest) error {
 			return fmt.Errorf("restore: stream %s belongs to unknown account %q", s.Name, s.Account)
 		}
 	}
-	for _, s := range m.Streams { // the first stream shows whether they are leftovers
+	for _, s := range m.Streams { // the first stream is flagged if an unfinished restore left the streams behind
 		js, err := jetstream.New(into.Conns[s.Account])
 		if err != nil {
 			return err
@@ -245,7 +245,7 @@ func (into Into) removeStreams(ctx context.Context, m *Manifest) error {
 func (into Into) beginStream(ctx context.Context, s Stream) (*streamRestore, error) {
 	changes := map[string]any{"num_replicas": into.Replicas, "max_bytes": -1}
 	switch s.Name {
-	case events.StreamTasks: // settings that any server supports; an engine with an embedded server changes them
+	case events.StreamTasks: // use settings that every server supports; an engine with an embedded server adjusts them later
 		changes["persist_mode"], changes["allow_atomic"] = jetstream.DefaultPersistMode, true
 	case events.StreamCkpt:
 		changes["metadata"] = map[string]string{broker.Restoring: "true"}

@@ -88,7 +88,7 @@ func snapshot(ctx context.Context, nc *nats.Conn, stream string, consumers bool,
 		if err := fn(m.Data); err != nil {
 			return nil, nil, err
 		}
-		if m.Reply != "" { // lets the server send more
+		if m.Reply != "" { // acknowledge the chunk so that the server sends more
 			if err := nc.Publish(m.Reply, nil); err != nil {
 				return nil, nil, err
 			}

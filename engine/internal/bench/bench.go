@@ -36,8 +36,8 @@ const Kind = "bench"
 
 // Options configures a benchmark run. A zero field selects its default.
 type Options struct {
-	// Dir is the data directory of both sides, on the disk under test. It is required,
-	// and the caller removes it.
+	// Dir is the data directory for both Penstock and the baseline, on the disk under
+	// test. It is required, and the caller removes it.
 	Dir string
 	// Work runs a worker on conn that handles up to slots tasks of Kind concurrently,
 	// with a no-op handler, until ctx is canceled. It is required.
@@ -55,9 +55,11 @@ type Options struct {
 	// InFlight lists the numbers of concurrent runs for B1 and B2. The default is 100
 	// and 1000.
 	InFlight []int
-	// Span is the duration of one measurement of one side. The default is 2s.
+	// Span is the duration of one measurement of Penstock or the baseline. The default
+	// is 2s.
 	Span time.Duration
-	// Rounds is the number of measurements of each side. The default is 3.
+	// Rounds is how many times Penstock and the baseline are each measured. The default
+	// is 3.
 	Rounds int
 	// Trips is the number of task round trips in a round of B3. The default is 250.
 	Trips int
@@ -76,9 +78,9 @@ type Report struct {
 	Version string   `json:"version"`
 	Cores   int      `json:"cores"`
 	Load    string   `json:"load,omitempty"` // system load averages at the start, if available
-	PerRun  Counts   `json:"perRun"`         // messages stored per run, on both sides
+	PerRun  Counts   `json:"perRun"`         // messages stored per run, the same for Penstock and the baseline
 	Bytes   int      `json:"bytesPerRun"`    // size of those messages, excluding headers
-	Span    float64  `json:"seconds"`        // duration of one measurement of one side
+	Span    float64  `json:"seconds"`        // duration of one measurement of Penstock or the baseline
 	Rounds  int      `json:"rounds"`
 	Results []Result `json:"results"`
 }
@@ -91,7 +93,7 @@ type Result struct {
 	Unit  string  `json:"unit"`
 	Floor float64 `json:"floor"` // 0 if there is no baseline
 	Ratio float64 `json:"ratio"` // Value/Floor
-	// FloorIs describes the baseline if it is not the bare loop.
+	// FloorIs describes the baseline if it is something other than the Floor type.
 	FloorIs string `json:"floorIs,omitempty"`
 	Note    string `json:"note,omitempty"`
 	// CPU and FloorCPU are the CPU microseconds per round trip, including workers and
@@ -142,7 +144,7 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// Run alternately measures Penstock and the floor, and reports the medians.
+// Run alternately measures Penstock and the baseline, and reports the medians.
 func Run(ctx context.Context, start Start, version string, o Options) (*Report, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -171,7 +173,7 @@ func Run(ctx context.Context, start Start, version string, o Options) (*Report, 
 	return r, nil
 }
 
-// runStandalone runs one of B4 to B11 in its own directory.
+// runStandalone runs one of the benchmarks B4 to B11 in its own directory.
 func (o Options) runStandalone(ctx context.Context, id string) ([]Result, error) {
 	measure := map[string]func(context.Context, Options, string) ([]Result, error){
 		"B4": measureIdle, "B5": measureTakeover, "B6": measureHistory, "B7": measureStart, "B8": measureFiles, "B11": measureScale}[id]

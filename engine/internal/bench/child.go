@@ -92,7 +92,7 @@ func (o *engineProcess) run(ctx context.Context, out io.Writer) error {
 	status.Runs, status.Waiting = e.Counts()
 	err = enc.Encode(status)
 	runtime.GC()
-	runtime.GC() // the second cycle frees what finalizers and pools held
+	runtime.GC() // a second GC cycle frees memory that finalizers and pools held
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	status.Live = int64(m.HeapAlloc)

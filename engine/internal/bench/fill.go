@@ -53,8 +53,8 @@ type Filled struct {
 }
 
 // Fill stores n runs that are waiting for an approval, each with size bytes of
-// state. Like an engine, it computes the records with the core and writes them
-// behind fences. It then writes checkpoints that mark them all as processed.
+// state. It computes the records with package run and writes them with fencing, as
+// an engine does. It then writes checkpoints that mark them all as processed.
 func Fill(ctx context.Context, j journal.Journal, n, size int) (Filled, error) {
 	f, err := newFiller(j, size)
 	if err != nil {
@@ -113,7 +113,7 @@ func newFiller(j journal.Journal, size int) (*filler, error) {
 	cat := set.Catalog()
 	f := &filler{log: j, defs: run.Definitions{Workflow: cat.Workflows["waits"], Kinds: workflows.ShippedKinds(), Now: cat},
 		startMillis: time.Now().UnixMilli(), appendSlots: make(chan struct{}, 20_000), lastCheckpoint: map[int]partition.Checkpoint{}}
-	for range 2 { // part of the note appears twice in the state
+	for range 2 { // adjust the length twice, because the state repeats part of the note input
 		r, err := f.buildStartRecord(0)
 		if err != nil {
 			return nil, err

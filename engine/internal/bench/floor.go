@@ -116,8 +116,8 @@ func (f *Floor) open(ctx context.Context, sync string) error {
 }
 
 // makeTaskStreamDurable recreates the task stream so that tasks are synced to disk
-// before a worker receives them. An engine does not need this, but the floor keeps
-// it so that results stay comparable across versions.
+// before a worker receives them. An engine does not need this, but the baseline
+// keeps it so that results stay comparable across versions.
 func (f *Floor) makeTaskStreamDurable(ctx context.Context) error {
 	js, err := jetstream.New(f.broker.Work)
 	if err == nil {
@@ -139,10 +139,10 @@ func newPublisher(ctx context.Context, nc *nats.Conn, stream string, o journal.O
 	return journal.NewPublisher(ctx, js, stream, o)
 }
 
-// unchainedSource presents the LOG stream to the audit writer. The floor reuses the
-// engine's writer, which does little more than read records in order and store them
-// again. The floor's copied records have no valid hash chain, so they are presented
-// as owner records, whose chain is not verified.
+// unchainedSource presents the LOG stream to the audit writer. The baseline reuses
+// the engine's audit writer, which does little more than copy records in order. The
+// baseline's records have no valid hash chain, so they are presented as partition
+// ownership records, whose chain is not verified.
 type unchainedSource struct{ *journal.Log }
 
 // From implements audit.Source.
@@ -307,7 +307,7 @@ func countStored(ctx context.Context, b *broker.Broker) (c Counts, err error) {
 	return c, nil
 }
 
-// Close stops the floor and its server.
+// Close stops the baseline and its NATS server.
 func (f *Floor) Close(ctx context.Context) error {
 	if f.cancel != nil {
 		f.cancel()

@@ -73,7 +73,7 @@ func (l *Load) startAndCancelRun(ctx context.Context) error {
 	return l.sendUntilAcked(ctx, id, in, true)
 }
 
-// Start starts a run and adds it to the ledger.
+// Start starts a run and remembers that the start was acknowledged.
 func (l *Load) Start(ctx context.Context, id string) error {
 	in := record.Input{ID: id, Kind: record.InStart, By: "bench", Admin: true, Start: &record.Start{Run: id, Workflow: "waits", Inputs: record.Values{"note": "x"}}}
 	return l.sendUntilAcked(ctx, id, in, false)

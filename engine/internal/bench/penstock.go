@@ -34,7 +34,7 @@ type Setup struct {
 	Observe   func(partition.Entry) // if not nil, called with each state as it is stored
 }
 
-// Engine is a running engine.
+// Engine is the benchmark's handle to a running in-process engine.
 type Engine struct {
 	Broker    *broker.Broker
 	Partition *partition.Owner

@@ -58,13 +58,13 @@ func (p *Process) Hear(timeout time.Duration, v any) error {
 // Stop closes the process's stdin, interrupts it, and waits for it to exit.
 func (p *Process) Stop() error {
 	p.stdin.Close()
-	_ = p.cmd.Process.Signal(os.Interrupt) // not supported on Windows
+	_ = p.cmd.Process.Signal(os.Interrupt) // fails on Windows, where closing stdin stops the process
 	killTimer := time.AfterFunc(time.Minute, func() { p.cmd.Process.Kill() })
 	defer killTimer.Stop()
 	io.Copy(io.Discard, p.stdout)
 	err := p.cmd.Wait()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.String() == "signal: interrupt" {
-		return nil // it was already exiting and had stopped handling signals
+		return nil // the process was already exiting and had stopped handling signals
 	}
 	if err != nil {
 		return fmt.Errorf("process %d: %w: %s", p.cmd.Process.Pid, err, p.stderr)
@@ -76,7 +76,7 @@ func (p *Process) Stop() error {
 func (p *Process) Kill() {
 	p.cmd.Process.Kill()
 	io.Copy(io.Discard, p.stdout)
-	_ = p.cmd.Wait() // it was killed
+	_ = p.cmd.Wait() // an error is expected from a killed process
 }
 
 // Resident returns the process's resident memory in bytes, or 0 if it is

@@ -14,8 +14,8 @@ import (
 // Tasks is the number of sequential tasks in a run.
 const Tasks = 5
 
-// Side is a system under test: Penstock or the floor. Once started, its runs proceed
-// automatically.
+// Side is a system under test: Penstock or the baseline. Once started, its runs
+// proceed automatically.
 type Side interface {
 	// Start starts a run. It may return before the run is stored.
 	Start(ctx context.Context) error
@@ -25,8 +25,8 @@ type Side interface {
 	// Serve starts a worker that handles up to slots tasks concurrently until stop is
 	// called.
 	Serve(slots int) (stop func() error, err error)
-	// Behind returns the number of messages that stored records have produced but that
-	// are not yet stored themselves.
+	// Behind returns the backlog: the number of tasks and events that have been produced
+	// but not yet stored.
 	Behind() int64
 	// Stored counts the messages stored since the side was created.
 	Stored(ctx context.Context) (Counts, error)
@@ -52,17 +52,17 @@ func (c Counts) Times(runs uint64) Counts {
 	return Counts{runs * c.Records, runs * c.Tasks, runs * c.Events}
 }
 
-// maxBacklogPerRun is the number of unstored messages per run in flight above which
-// a side starts no new runs. It is roughly what one round trip produces. Without a
-// limit, a side could defer background work: it would be measured on only half of
-// its work, and the next side would pay for the rest.
+// maxBacklogPerRun limits the unstored messages per run in flight. Above the limit,
+// no new runs are started. It is roughly what one task round trip produces. Without
+// a limit, the system under test could defer background work until after its
+// measurement, and slow down the next one.
 const maxBacklogPerRun = 5
 
 // completionTimeout limits the wait for runs in flight to finish, and for a command
 // to get a final response.
 const completionTimeout = 2 * time.Minute
 
-// Runner keeps a side's runs in flight and tracks their progress.
+// Runner starts runs on a system under test and tracks their progress.
 type Runner struct {
 	side  Side
 	trips atomic.Int64
@@ -79,7 +79,7 @@ type Runner struct {
 	runEnded        chan struct{} // signaled when a run ends or fails
 }
 
-// NewRunner returns a runner for side. A side can have only one.
+// NewRunner returns a Runner for side. Each side can have only one Runner.
 func NewRunner(side Side) *Runner {
 	r := &Runner{side: side, lastEventAt: map[string]time.Time{}, runEnded: make(chan struct{}, 1)}
 	side.Watch(r.handleEvent)
@@ -164,7 +164,7 @@ func (r *Runner) fail(err error) {
 	r.signalRunEnded()
 }
 
-// Rate is the throughput of a side.
+// Rate is the measured throughput and CPU cost of a system under test.
 type Rate struct {
 	PerSecond float64       // task round trips
 	CPU       time.Duration // CPU time of this process per round trip, or 0 if unknown

@@ -16,7 +16,8 @@ const (
 	scaleRepeats  = 5 // repetitions of a read-only request per sampled service
 )
 
-// scaleRequest is a request about one service whose cost must not depend on the others.
+// scaleRequest is a request about one service. Its cost must not depend on the
+// number of other services.
 type scaleRequest struct {
 	description string
 	repeats     int
@@ -49,7 +50,8 @@ var scaleRequests = []scaleRequest{
 	}},
 }
 
-// checkCount keeps a wrong response from being measured as a fast one.
+// checkCount returns an error if a response has the wrong number of items, so that a
+// wrong response is not measured as a fast one.
 func checkCount(err error, what string, got, want int) error {
 	if err == nil && got != want {
 		return fmt.Errorf("%s: got %d, want %d", what, got, want)
@@ -61,8 +63,8 @@ func measureScale(ctx context.Context, o Options, dir string) ([]Result, error) 
 	return compareSizes(ctx, o, dir, scaleServices)
 }
 
-// compareSizes times requests alternately in an installation and in one with a tenth
-// of its services and runs.
+// compareSizes times the same requests in a large installation and in one with a
+// tenth of the services and runs, alternating between the two.
 func compareSizes(ctx context.Context, o Options, dir string, services int) (results []Result, err error) {
 	var sides []*installation
 	for _, n := range []int{services, services / 10} {
@@ -80,7 +82,7 @@ func compareSizes(ctx context.Context, o Options, dir string, services int) (res
 		var took [2][]time.Duration
 		for n := range small * request.repeats {
 			for turn := range sides {
-				side := (n + turn) % 2 // neither always goes first
+				side := (n + turn) % 2 // alternate which installation goes first, to avoid bias
 				in, began := sides[side], time.Now()
 				if err := request.send(ctx, in, serviceName(n%small*in.services/small)); err != nil {
 					return nil, fmt.Errorf("%s: %w", request.description, err)

@@ -20,7 +20,7 @@ import (
 
 // Shape is a template of the messages that one run stores: each record, with the
 // tasks and events that it publishes. It is captured from a real run so that the
-// floor stores the same data.
+// baseline stores the same data.
 type Shape struct {
 	runID string // ID of the captured run, which appears in the messages
 	steps []shapeStep
@@ -28,7 +28,7 @@ type Shape struct {
 
 type shapeStep struct {
 	record []byte
-	tasks  []journal.Message // the floor replaces their subjects
+	tasks  []journal.Message // the baseline replaces the subjects of these messages
 	events []journal.Message
 }
 

@@ -20,8 +20,8 @@ import (
 // serverOptions configures a child process that runs a NATS server.
 type serverOptions struct {
 	Dir      string `json:"dir"`
-	Lazy     bool   `json:"lazy"`     // sync every two minutes
-	Password string `json:"password"` // shared by the engine's users
+	Lazy     bool   `json:"lazy"`     // sync to disk every two minutes instead of on each write
+	Password string `json:"password"` // password shared by all of the engine's NATS users
 }
 
 // natsConfigFormat is the server configuration, with the engine's accounts and
@@ -91,7 +91,7 @@ type serverAddress struct {
 
 // newServerOptions returns options with a random password.
 func newServerOptions(dir string, lazy bool) serverOptions {
-	return serverOptions{Dir: dir, Lazy: lazy, Password: "p" + rand.Text()} // a value that starts with a digit could be parsed as a number
+	return serverOptions{Dir: dir, Lazy: lazy, Password: "p" + rand.Text()} // the prefix keeps the NATS configuration parser from reading the password as a number
 }
 
 // natsProcess is a NATS server running in a child process.

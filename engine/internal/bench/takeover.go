@@ -20,11 +20,11 @@ import (
 
 const (
 	takeoverEngines     = 3
-	takeoverRuns        = 10_000          // runs that wait throughout the benchmark
+	takeoverRuns        = 10_000          // number of runs that stay waiting throughout the benchmark
 	takeoverConcurrency = 16              // commands in flight
 	takeoverWarmup      = 3 * time.Second // duration of the load before an engine is killed
-	rebalanceTimeout    = 2 * time.Minute // for an engine to become ready, and again to acquire its partitions
-	ledgerCheckTimeout  = 2 * time.Minute // for comparing the log with the ledger
+	rebalanceTimeout    = 2 * time.Minute // time limit for an engine to become ready, and again for it to acquire its partitions
+	ledgerCheckTimeout  = 2 * time.Minute // time limit for checking that the log has every acknowledged command
 	takeoverTimeout     = 15 * time.Minute
 )
 
@@ -102,7 +102,7 @@ func (o Options) startEngines(ctx context.Context, s *natsProcess, dir string) (
 			return engines, err
 		}
 		engines = append(engines, p)
-		var ready engineStatus // the second message reports memory use
+		var ready engineStatus // an engine sends two status messages; the second reports its memory use
 		if err := errors.Join(p.Hear(rebalanceTimeout, &ready), p.Hear(rebalanceTimeout, &ready)); err != nil {
 			return engines, err
 		}
@@ -124,7 +124,7 @@ func killUnderLoad(ctx context.Context, load *Load, victim *Process) (took time.
 	}
 	load.Begin(ctx, takeoverConcurrency)
 	defer func() { err = errors.Join(err, load.End()) }()
-	_ = sleepContext(ctx, takeoverWarmup) // cancellation also stops the commands
+	_ = sleepContext(ctx, takeoverWarmup) // ignore the error: cancellation also stops the load
 	killed := time.Now()
 	victim.Kill()
 	if _, err := load.Everywhere(ctx); err != nil {

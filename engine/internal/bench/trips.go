@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// comparison holds the two running sides of a round-trip benchmark.
+// comparison holds the two systems that a round-trip benchmark compares: Penstock
+// and the baseline ("floor").
 type comparison struct {
 	opts     Options
 	penstock *engineSide
@@ -84,8 +85,8 @@ func (p *comparison) close() (err error) {
 	return err
 }
 
-// withWorkers calls do with a worker running on each side, and then checks that both
-// sides stored the expected messages.
+// withWorkers calls do while a worker runs for both Penstock and the baseline, and
+// then checks that both stored the expected messages.
 func (p *comparison) withWorkers(ctx context.Context, slots int, do func() error) (err error) {
 	for i, side := range []Side{p.penstock, p.floor} {
 		var stop func() error
@@ -147,7 +148,7 @@ func (p *comparison) measureThroughput(ctx context.Context, r *Report, id, what 
 // measureLatency measures the duration of a round trip on an idle system.
 func (p *comparison) measureLatency(ctx context.Context, r *Report) error {
 	quantiles := []float64{0.5, 0.99}
-	var got [2][2][]float64 // by quantile, by side
+	var got [2][2][]float64 // latency samples, indexed by quantile and then by side
 	rounds := 3 * p.opts.Rounds
 	runs := max(1, p.opts.Trips/Tasks)
 	err := p.withWorkers(ctx, runtime.NumCPU(), func() error {

@@ -19,12 +19,13 @@ import (
 )
 
 const (
-	fetchConcurrency = 2   // one fetch is pending while the other's tasks arrive
+	fetchConcurrency = 2   // keeps one fetch pending while the tasks of another fetch arrive
 	maxFetchBatch    = 500 // tasks per fetch
 )
 
-// floorWorker reports each task as finished immediately and acknowledges it when the
-// response arrives. It uses only callbacks, on one connection.
+// floorWorker is the worker of the baseline benchmark. It reports each task as
+// finished immediately and acknowledges the task when the response arrives. It uses
+// only callbacks, on one connection.
 type floorWorker struct {
 	floor         *Floor
 	nc            *nats.Conn

@@ -102,7 +102,7 @@ func writeAccounts(b *strings.Builder, all []Account) {
 		}))
 		writeList(b, "imports", formatEach(a.Imports, func(s Share) string {
 			shared := ""
-			if s.Kind == shareService { // gives the engine the requester's identity
+			if s.Kind == shareService { // sharing tells the engine who sent each request
 				shared = ", share: true"
 			}
 			return fmt.Sprintf("{ %s: { account: %s, subject: %q }%s }", s.Kind, s.Account, s.Subject, shared)
@@ -134,7 +134,7 @@ func writeList(b *strings.Builder, name string, list []string) {
 // Member is a principal that has a user on an external server.
 type Member struct {
 	Kind, Name string
-	Pool       string   // workers only
+	Pool       string   // worker pool; set only for workers
 	Kinds      []string // workers only: allowed task kinds; empty means the built-in kinds
 }
 
@@ -262,9 +262,9 @@ func serverUsers(members []Member) (map[string][]User, error) {
 	return users, errors.Join(errs...)
 }
 
-// passwordVariable returns the name of the variable that holds a member's password. It
-// is based on the user name, except that the first worker and the first publisher use
-// their kind.
+// passwordVariable returns the name of the variable that holds a member's password.
+// The name is derived from the user name, except that the variables of the first
+// worker and the first publisher are named after the member's kind.
 func passwordVariable(m Member, used map[string]bool) string {
 	name := strings.Map(func(r rune) rune {
 		if r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {

@@ -73,7 +73,8 @@ func collectUntilMarker(t *testing.T, in *installation, sub *nats.Subscription) 
 	}
 }
 
-// P1, P2: the server identifies the requester, regardless of what the requester claims.
+// The server identifies the requester, regardless of what the requester claims
+// (attacks P1 and P2).
 func TestRequesterIdentityCannotBeForged(t *testing.T) {
 	t.Parallel()
 	forEachServer(t, func(t *testing.T, in *installation) {
@@ -99,8 +100,8 @@ func TestRequesterIdentityCannotBeForged(t *testing.T) {
 	})
 }
 
-// P3, P4: a principal cannot reach the API on another's subject, even by directing the
-// engine's reply there.
+// A principal cannot reach the API on another principal's subject, even by directing
+// the engine's reply there (attacks P3 and P4).
 func TestCannotRequestAsAnotherPrincipal(t *testing.T) {
 	t.Parallel()
 	forEachServer(t, func(t *testing.T, in *installation) {
@@ -128,16 +129,17 @@ func TestCannotRequestAsAnotherPrincipal(t *testing.T) {
 	})
 }
 
-// T1, T1b: a worker directs JetStream replies to another worker's subject. The server
-// does not attribute those messages to a client, and the attacker does not control
-// their body.
+// A worker directs JetStream replies to another worker's subject (attacks T1 and
+// T1b). The server does not attribute those messages to a client, and the attacker
+// does not control their body.
 func TestWorkerCannotImpersonateWorkerThroughJetStream(t *testing.T) {
 	t.Parallel()
 	forEachServer(t, func(t *testing.T, in *installation) {
 		forged := `{"task":"t1","run":"r1","worker":"other","result":{"outcome":"succeeded"}}`
 		victim := "penstock.api.w.default.default.other.attempt.finish"
 		nc := connect(t, in.worker)
-		// Stored with a claim in its header, then fetched onto the victim's subject.
+		// Store a message with a forged identity header, to be fetched onto the victim's
+		// subject below.
 		m := nats.NewMsg("$O.PENSTOCK_ARTIFACTS.C.evil")
 		m.Data = []byte(forged)
 		m.Header.Set("Nats-Request-Info", `{"acc":"WORK_default","user":"worker:other","kind":"Client"}`)
@@ -237,7 +239,8 @@ func TestWorkerRejectsForgedTask(t *testing.T) {
 	})
 }
 
-// T3: workers cannot wipe the artifacts, as any writer can in an ordinary object store.
+// Workers cannot wipe the artifacts, although any writer can wipe an ordinary object
+// store (attack T3).
 func TestWorkerCannotWipeArtifacts(t *testing.T) {
 	t.Parallel()
 	forEachServer(t, func(t *testing.T, in *installation) {
@@ -258,8 +261,8 @@ func TestWorkerCannotWipeArtifacts(t *testing.T) {
 	})
 }
 
-// T4: an attacker uses another publisher's event ID first. The real event is still
-// stored.
+// An attacker uses another publisher's event ID first, and the real event is still
+// stored (attack T4).
 func TestPoisonedDuplicateWindowLosesNoEvent(t *testing.T) {
 	t.Parallel()
 	forEachServer(t, func(t *testing.T, in *installation) {

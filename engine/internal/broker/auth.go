@@ -28,15 +28,15 @@ type authenticator struct {
 	server     *server.Server
 
 	mu     sync.RWMutex
-	engine map[string]engineLogin // by user
+	engine map[string]engineLogin // this process's own logins, by user name
 	kinds  map[string][]string    // by pool: custom task kinds that have a consumer
 
-	liveMu     sync.RWMutex    // guards the next two; held until a client is registered with its denied subjects
+	liveMu     sync.RWMutex    // guards livePolicy and workflows; held until a new client is registered with its denied subjects
 	livePolicy Hearing         // nil allows all live events
 	workflows  map[string]bool // workflows that live events may refer to
 
 	clients     map[uint64]client // authenticated clients, by connection ID
-	kindsLoaded chan struct{}     // closed once kinds is loaded at startup; principals wait for it
+	kindsLoaded chan struct{}     // closed once kinds is loaded at startup; authenticating a principal blocks until then
 }
 
 // client is an authenticated connection, with the hash of its secret and the live
@@ -108,8 +108,9 @@ func (a *authenticator) register(c server.ClientAuthentication, u *server.User, 
 	return true
 }
 
-// allowedKinds returns the task kinds that a worker may take: those it is restricted
-// to, or else the built-in kinds plus those that its pool has tasks for.
+// allowedKinds returns the task kinds that a worker may take. For an unrestricted
+// worker, these are the built-in kinds plus the custom kinds that its pool has tasks
+// for.
 func (a *authenticator) allowedKinds(p *principal) []string {
 	if p.Kind != bus.KindWorker {
 		return nil
@@ -180,7 +181,7 @@ func (a *authenticator) loadTaskKinds(ctx context.Context, work *nats.Conn, recr
 	return errors.Join(err, list.Err())
 }
 
-// disconnect closes the connections that match.
+// disconnect closes the connection of every client for which match returns true.
 func (a *authenticator) disconnect(match func(client) bool) error {
 	a.mu.RLock()
 	all := maps.Clone(a.clients)
@@ -207,7 +208,7 @@ func (a *authenticator) disconnectExpired(ctx context.Context) {
 		changed, now := a.principals.changed(), a.principals.now()
 		err := a.disconnect(func(c client) bool {
 			p := a.principals.find(c.user)
-			if p == nil || p.Revoked { // revocation disconnects the client itself
+			if p == nil || p.Revoked { // revoked clients are disconnected at the time of revocation
 				return false
 			}
 			return !p.acceptsSecret(c.secret, now)

@@ -86,7 +86,7 @@ func (s *principals) updateInBucket(ctx context.Context, user string, f func(*pr
 		var before *principal
 		e, err := s.kv.Get(ctx, key)
 		if err == nil {
-			before, _ = readPrincipal(e) // an unreadable entry counts as revoked and is replaced
+			before, _ = readPrincipal(e) // an unreadable entry counts as a revoked principal and is overwritten
 		} else if !errors.Is(err, jetstream.ErrKeyNotFound) {
 			return failed(err)
 		}
@@ -109,7 +109,7 @@ func (s *principals) updateInBucket(ctx context.Context, user string, f func(*pr
 		}
 		if !errors.Is(err, jetstream.ErrKeyExists) && !errors.Is(err, jetstream.ErrKeyRevisionMismatch) {
 			return failed(err)
-		} // another engine updated it first; retry
+		} // another engine updated the entry first, so retry
 	}
 }
 

@@ -17,7 +17,7 @@ func TestAwaitLeader_RetriesOnlyLeaderlessErrors(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		fails    error
-		until    time.Duration // fails until this time
+		until    time.Duration // how long the operation keeps failing
 		want     error
 		at, last time.Duration // earliest and latest expected return time
 	}{

@@ -97,7 +97,7 @@ type Broker struct {
 	url             string
 	accountKeys     map[string]string // account public keys, for a server in operator mode
 	maxStore        int64
-	holdsSizingLock bool       // see acquireSizingLock
+	holdsSizingLock bool       // whether this broker holds the lock from acquireSizingLock
 	consumers       []poolKind // task consumers to recreate; nil when external
 	disk            *diskGuard // nil when external
 	brokenMu        sync.Mutex
@@ -196,7 +196,7 @@ func (b *Broker) connOptions(account string) []nats.Option {
 	return append(back.Options(),
 		nats.Name("penstock/engine/"+host),
 		nats.ErrorHandler(func(_ *nats.Conn, sub *nats.Subscription, err error) {
-			if bus.IsRefused(err) { // Reconnects logs these
+			if bus.IsRefused(err) { // the Reconnects handler already logs rejected logins
 				return
 			}
 			subject := ""
@@ -248,9 +248,9 @@ func (b *Broker) close(ctx context.Context) error {
 		cancel()
 	}
 	if b.watcher != nil {
-		_ = b.watcher.Stop() // on failure, it stops with its connection
+		_ = b.watcher.Stop() // if Stop fails, the watcher ends when its connection closes
 	}
-	if b.holdsSizingLock { // the broker was only used for inspection, or startup failed
+	if b.holdsSizingLock { // the lock is still held if startup failed or the broker was only used for inspection
 		last, cancel := context.WithTimeout(ctx, 2*time.Second)
 		_ = b.releaseSizingLock(last) // on failure, the next engine waits for the lock to expire
 		cancel()

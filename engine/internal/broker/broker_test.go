@@ -87,7 +87,8 @@ func TestStart_DirectoryInUse(t *testing.T) {
 	}
 }
 
-// Between fork and exec, a child process holds copies of all file descriptors.
+// Unlocking must work while a child process holds a copy of the lock's file
+// descriptor, as it does between fork and exec.
 func TestUnlockDir_WhileChildHoldsDescriptor(t *testing.T) {
 	dir := t.TempDir()
 	lock, err := lockDir(dir)
@@ -148,7 +149,7 @@ func TestRestartKeepsPrincipalsLimitAndMessages(t *testing.T) {
 	if p, ok := b.AuthenticateToken(cred.Token); !ok || p.Name != "alice" {
 		t.Errorf("token of alice gives %v, %v", p, ok)
 	}
-	cred.URL = b.URL() // the port has changed
+	cred.URL = b.URL() // the restarted server listens on a different port
 	connect(t, cred)
 }
 
@@ -255,7 +256,7 @@ func TestAddPrincipal_ValidatesInputAndKeepsFilePrivate(t *testing.T) {
 	b := startBroker(t, Options{Dir: t.TempDir()})
 	c := mustAddPrincipal(t, b, bus.KindUser, "alice", "")
 	for _, bad := range []struct{ kind, name, pool string }{
-		{bus.KindUser, "alice", ""}, {bus.KindAdmin, "alice", ""}, // one person, one name
+		{bus.KindUser, "alice", ""}, {bus.KindAdmin, "alice", ""}, // the name alice is taken, for users and administrators alike
 		{"robot", "x", ""}, {bus.KindUser, "", ""}, {bus.KindUser, "a\nb", ""}, {bus.KindUser, " a", ""},
 		{bus.KindUser, "worker:bob", ""}, {bus.KindUser, "engine:ENGINE", ""},
 		{bus.KindPublisher, "user:ana", ""}, {bus.KindUser, "event:ci", ""}, {bus.KindUser, "run:1", ""}, {bus.KindUser, "environment:production", ""},

@@ -28,7 +28,7 @@ func Bucket(ctx context.Context, js jetstream.JetStream, name string) (jetstream
 	if err != nil {
 		return nil, fmt.Errorf("bucket %s: %w", name, err)
 	}
-	leader, err := js.Conn().JetStream() // this API can read from the leader
+	leader, err := js.Conn().JetStream() // unlike the newer API, the legacy JetStream API can read from the stream leader
 	if err != nil {
 		return nil, fmt.Errorf("bucket %s: %w", name, err)
 	}

@@ -55,7 +55,8 @@ func TestBucketGet_ReadsFromLeaderAndMatchesClient(t *testing.T) {
 	}
 }
 
-// electingCluster is a cluster that has no leader until the second request.
+// electingCluster is a fake cluster that has no leader until it receives its second
+// request.
 type electingCluster struct {
 	nats.JetStreamManager
 	requested bool

@@ -109,8 +109,8 @@ func (b *Broker) checkCluster(ctx context.Context) error {
 
 // assessServers returns the servers' fatal problems (faults) and durability risks
 // (doubts). whole means that all servers were inspected through the system account.
-// stored is the replica count of the existing streams, which can tolerate a missing
-// server.
+// stored is the replica count of the existing streams; replicated streams can
+// tolerate a missing server.
 func assessServers(members map[string]clusterServer, whole bool, replicas, stored int) (faults, doubts []string) {
 	var lazy []string
 	for _, id := range slices.Sorted(maps.Keys(members)) {
@@ -214,7 +214,7 @@ func pingServers(ctx context.Context, nc *nats.Conn) (map[string]clusterServer, 
 		if err != nil {
 			return nil, err
 		}
-		if len(m.Data) == 0 { // no responders
+		if len(m.Data) == 0 { // an empty message is the server's "no responders" status
 			return nil, nats.ErrNoResponders
 		}
 		var answer struct {

@@ -18,10 +18,10 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// Files in the configuration directory for an external server. The first is written
-// once and then belongs to the operator. The others are regenerated whenever a member
-// is added or removed. They need only a server reload, which would not pick up new
-// environment variables.
+// Names of the files in the configuration directory for an external server. The
+// first file is written once and may then be edited by the operator. The others are
+// regenerated whenever a member is added or removed. They take effect on a server
+// reload, whereas new environment variables would require a restart.
 const (
 	serverFile    = "nats.conf"
 	accountsFile  = "accounts.conf"
@@ -161,8 +161,8 @@ func ParseMember(text string) (Member, error) {
 	return m, nil
 }
 
-// readPasswords returns the passwords keyed by member. The engine's are keyed by
-// variable name.
+// readPasswords returns the passwords in the file at path, keyed by member. The
+// engine's own passwords are keyed by variable name.
 func readPasswords(path string) (passwords map[string]string, members []Member, err error) {
 	passwords = map[string]string{}
 	p, err := os.ReadFile(path)

@@ -70,7 +70,7 @@ func TestWriteCluster_ConfiguresServerEngineAndMembers(t *testing.T) {
 	}
 
 	// Add one member and remove another.
-	if err := os.Remove(filepath.Join(dir, "ops.json")); err != nil { // it was handed over
+	if err := os.Remove(filepath.Join(dir, "ops.json")); err != nil { // the operator deletes the credential file after handing it to its user
 		t.Fatal(err)
 	}
 	write(Member{Kind: bus.KindUser, Name: "jo"})

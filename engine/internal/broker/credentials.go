@@ -172,8 +172,9 @@ func (b *Broker) RenewPrincipal(req events.RenewPrincipal) (c bus.Credential, er
 	return c, err
 }
 
-// expireOldSecrets expires the replaced secrets. For an administrator it fails until
-// the new secret has been used, because that secret may have been lost.
+// expireOldSecrets expires the secrets that a renewal replaced. For an
+// administrator, it fails until the new secret has been used, so that losing the new
+// secret cannot lock the administrator out.
 func (b *Broker) expireOldSecrets(p *principal, now time.Time) error {
 	if p.Kind == bus.KindAdmin && len(p.Old) > 0 && !b.External() && !b.principals.uses.isProven(p.Secret) {
 		return fmt.Errorf("the new credential of administrator %s has not been used yet, so expiring the old one could lock you out; run this command with the new credential", p.Name)
@@ -184,7 +185,7 @@ func (b *Broker) expireOldSecrets(p *principal, now time.Time) error {
 			p.Old[i].Until = now
 		}
 	}
-	p.Sessions = nil // they may have been started with an old secret
+	p.Sessions = nil // end all sessions, because they may have been started with an old secret
 	return nil
 }
 
@@ -200,7 +201,7 @@ func (b *Broker) WorkerKinds(name string) []string {
 // ListPrincipals lists all principals, by kind and name.
 func (b *Broker) ListPrincipals() []events.Principal { return b.principals.all() }
 
-// Ending lists the credentials that expire soon.
+// Ending lists the credentials that are about to expire.
 func (b *Broker) Ending() (list []events.EndingCredential) {
 	now := b.principals.now()
 	for _, p := range b.principals.all() {
@@ -251,9 +252,9 @@ func (b *Broker) Revoked(name string) time.Time {
 	return time.Time{}
 }
 
-// Admit rejects a revoked or expired principal that the server has authenticated, as an
-// external server does based on its own configuration. If the credential expires soon,
-// ends is its expiry.
+// Admit returns an error if a principal is revoked or expired. The check is needed
+// because an external server authenticates principals using only its own
+// configuration. If the credential expires soon, ends is its expiry time.
 func (b *Broker) Admit(kind, name string) (ends time.Time, err error) {
 	p := b.principals.find(username(kind, name))
 	switch {

@@ -87,7 +87,7 @@ func TestExpiredCredentialIsRejectedWithRenewalHint(t *testing.T) {
 		t.Errorf("the token: %v", err)
 	}
 	own := kim
-	own.Expires = time.Now().Add(-time.Second) // as a client sees it after expiry
+	own.Expires = time.Now().Add(-time.Second) // the client checks expiry against the real clock, so backdate its copy
 	if _, err := bus.Connect(t.Context(), &own); err == nil || !bus.NotAccepted(err) || !strings.Contains(err.Error(), "penstock auth user renew kim") {
 		t.Errorf("an ended credential connects: %v", err)
 	}
@@ -241,7 +241,7 @@ func TestEnginesStoreTheLastUseOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	made := one.CredentialsAt()
-	for _, b := range []*Broker{one, two} { // the second one has nothing to add
+	for _, b := range []*Broker{one, two} { // the second broker finds the last-use time already stored and writes nothing
 		if !tokenWorks(b, marta) {
 			t.Fatal("the token does not work")
 		}
@@ -302,7 +302,8 @@ func TestClientTokenHasNoBusAccess(t *testing.T) {
 			t.Errorf("%s is let in on the bus", name)
 		}
 	}
-	// Earlier versions compare against the plain hash of the presented secret.
+	// Earlier versions look up a secret by its plain hash, so a client token must not be
+	// stored that way.
 	if plain := sha256.Sum256([]byte(c.Token)); b.principals.find("client:web").Secret == hex.EncodeToString(plain[:]) {
 		t.Error("an earlier version would let the client in on the bus")
 	}

@@ -38,7 +38,7 @@ func (b *Broker) removeCorruptIndexes() {
 			if !errors.Is(removeErr, fs.ErrNotExist) {
 				b.log.Error("a store file is damaged, and its index could not be removed", "file", path, "damage", err, "error", removeErr)
 			}
-			continue // without an index it is checked anyway
+			continue // the server verifies every message of a stream that has no index
 		}
 		b.log.Error("a store file is damaged; the server keeps the data that precedes the damage", "file", path, "damage", err)
 	}
@@ -64,7 +64,7 @@ func newestFile(dir string) (path string) {
 func checkSequences(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil // the server reports this error
+		return nil // the server reports an unreadable file itself
 	}
 	defer f.Close()
 	const header = 22
@@ -73,13 +73,13 @@ func checkSequences(path string) error {
 	r := bufio.NewReaderSize(f, 256<<10)
 	for at := int64(0); ; {
 		if _, err := io.ReadFull(r, h[:]); err != nil || at == 0 && strings.HasPrefix(string(h[:]), "cmp") {
-			return nil // the server detects a torn tail
+			return nil // the server itself detects a partially written last message
 		}
 		size := int64(binary.LittleEndian.Uint32(h[:]) &^ (1 << 31))
 		seq := binary.LittleEndian.Uint64(h[4:])
 		const removed, tombstone = 1 << 63, 1 << 62
 		if size < header {
-			return nil // the server also detects an invalid size
+			return nil // the server itself detects an invalid message size
 		}
 		if seq &^= removed; seq&tombstone == 0 && seq > 0 {
 			if last > 0 && seq > last+maxSequenceGap {

@@ -12,7 +12,7 @@ func TestDiskGuard_BlocksAndResumesWrites(t *testing.T) {
 		free:  func(string) (int64, error) { return free, nil },
 		limit: func(c bool) error { closed = c; return nil }}
 	for _, step := range []struct {
-		free   int64 // MiB
+		free   int64 // free disk space in MiB
 		closed bool
 	}{{500, false}, {100, false}, {99, true}, {0, true}, {110, true}, {125, false}, {110, false}, {50, true}} {
 		free = step.free << 20

@@ -61,10 +61,10 @@ func (b *Broker) startEmbedded(ctx context.Context) (err error) {
 			return fmt.Errorf("embedded nats server: account %s: %w", account, err)
 		}
 	}
-	if err := b.checkStoreFormat(ctx); err != nil { // FormatFile may have been deleted
+	if err := b.checkStoreFormat(ctx); err != nil { // check the store itself too, because FormatFile may have been deleted
 		return err
 	}
-	recall, cancel := context.WithTimeout(ctx, time.Second) // clients that connect meanwhile time out after two seconds
+	recall, cancel := context.WithTimeout(ctx, time.Second) // keep this short: clients that are waiting to authenticate time out after two seconds
 	defer cancel()
 	if err := b.auth.loadTaskKinds(recall, b.Work, b.consumers); err != nil {
 		b.log.Warn("cannot read the previous task kinds yet; workers may have to reconnect", "error", err)
@@ -84,7 +84,7 @@ func (b *Broker) serverOptions() (*server.Options, error) {
 	o.MaxPayload = maxPayload
 	o.TLSConfig = b.opts.TLS
 	o.JetStream = true
-	o.StoreDir = b.opts.Dir // the server adds "jetstream"
+	o.StoreDir = b.opts.Dir // the server creates a "jetstream" subdirectory here
 	o.JetStreamMaxStore = b.maxStore
 	o.JetStreamMaxMemory = maxMemory
 	o.SyncAlways = b.opts.Sync == SyncAlways
@@ -110,7 +110,7 @@ func (b *Broker) serverOptions() (*server.Options, error) {
 // does not.
 func (b *Broker) waitReady(ctx context.Context, started <-chan struct{}, log *serverLog) error {
 	deadline := time.Now().Add(readyTimeout)
-	select { // ReadyForConnections polls only every 25 ms
+	select { // wait for the start signal first, because ReadyForConnections polls only every 25 ms
 	case <-started:
 	case <-time.After(readyTimeout):
 	case <-ctx.Done():
@@ -132,7 +132,7 @@ func (b *Broker) waitReady(ctx context.Context, started <-chan struct{}, log *se
 
 // settings holds the embedded server settings chosen at the first start.
 type settings struct {
-	MaxStore int64     `json:"maxStore"` // bytes
+	MaxStore int64     `json:"maxStore"` // storage limit in bytes
 	Chosen   time.Time `json:"chosen"`
 }
 

@@ -24,10 +24,10 @@ import (
 
 // External describes an external NATS server or cluster.
 type External struct {
-	URL  string `json:"url"`            // one or several, separated by commas
+	URL  string `json:"url"`            // one or more server URLs, separated by commas
 	CA   string `json:"ca,omitempty"`   // path of a CA bundle
 	Cert string `json:"cert,omitempty"` // path of the engine's client certificate, if the server requires one
-	Key  string `json:"key,omitempty"`  // path of its key
+	Key  string `json:"key,omitempty"`  // path of the client certificate's private key
 	// Accounts are the engine's logins by account: ENGINE, WORK_default, NOTIFY and
 	// EXT_default. An optional SYS login lets the engine check the servers' storage
 	// settings.
@@ -43,8 +43,8 @@ type External struct {
 type Login struct {
 	User     string `json:"user,omitempty"`
 	Password string `json:"password,omitempty"`
-	Creds    string `json:"creds,omitempty"`   // path
-	Context  string `json:"context,omitempty"` // name
+	Creds    string `json:"creds,omitempty"`   // path of a NATS credentials file
+	Context  string `json:"context,omitempty"` // name of a nats CLI context
 }
 
 // engineAccounts lists the accounts in which the engine needs a login, each with the
@@ -86,7 +86,7 @@ func FindExternal(nats, creds, natsContext string) (*External, error) {
 		if err != nil {
 			return nil, err
 		}
-		// The environment fills in what the file omits.
+		// Use environment variables for any settings that are still unset.
 		x.URL, x.CA = cmp.Or(x.URL, os.Getenv("NATS_URL")), cmp.Or(x.CA, os.Getenv("NATS_CA"))
 		x.Cert, x.Key = cmp.Or(x.Cert, os.Getenv("NATS_CERT")), cmp.Or(x.Key, os.Getenv("NATS_KEY"))
 		return x, nil

@@ -293,7 +293,7 @@ func TestPrincipalsAreTheSameOnEveryEngine(t *testing.T) {
 		}
 		return b
 	}
-	// The directory of an older version has principals of its own.
+	// Set up a data directory that stores its own principals, as older versions did.
 	dir := t.TempDir()
 	old := startBroker(t, Options{Dir: dir, Listen: ListenNot})
 	moved := mustAddPrincipal(t, old, bus.KindUser, "moved", "").Token
@@ -317,7 +317,7 @@ func TestPrincipalsAreTheSameOnEveryEngine(t *testing.T) {
 		t.Error("a revoked token is accepted where it was revoked")
 	}
 	eventually(t, "the other engine refuses the token", func() bool { _, ok := one.AuthenticateToken(c.Token); return !ok })
-	mustAddPrincipal(t, one, bus.KindUser, "alice", "") // the name is free again
+	mustAddPrincipal(t, one, bus.KindUser, "alice", "") // a revoked name can be reused
 	eventually(t, "both have the same", func() bool { return reflect.DeepEqual(principalSummaries(one), principalSummaries(two)) })
 }
 
@@ -344,7 +344,7 @@ func TestExternalServer_BrokerManagesOnlyHTTPTokens(t *testing.T) {
 	if w := mustAddPrincipal(t, in.Broker, bus.KindWorker, "w", ""); w.User != "w" || w.Pool != events.DefaultPool {
 		t.Errorf("the credential of a worker looks so: %+v", w)
 	}
-	for _, name := range []string{"alice", "bot"} { // only the server knows bot
+	for _, name := range []string{"alice", "bot"} { // bot is defined only in the external server's configuration
 		if err := in.RevokePrincipal(bus.KindUser, name); err != nil {
 			t.Error(err)
 		}

@@ -19,9 +19,10 @@ import (
 )
 
 // The store records its data format as an extra subject of the checkpoint stream.
-// Nothing is published there. Releases of data format 1 look for no marker, but they
-// do not start on a stream with an unexpected subject, and they print that subject.
-// So it doubles as their error message. A store without a marker has format 1.
+// Nothing is published on that subject. Releases that use data format 1 do not look
+// for the marker, but they refuse to start if a stream has an unexpected subject,
+// and they print that subject. The subject therefore doubles as their error message.
+// A store without a marker has format 1.
 const (
 	formatMarkerPrefix = "penstock.format."
 	formatMarkerAdvice = ".written-by-a-newer-version.do-not-edit.restore-the-backup-from-before-the-upgrade"
@@ -33,7 +34,7 @@ const FormatFile = "format"
 
 // FormatError reports data that only a newer release can open.
 type FormatError struct {
-	What   string // "data directory /var/lib/penstock"
+	What   string // describes the data, such as "data directory /var/lib/penstock"
 	Format int
 }
 

@@ -14,7 +14,7 @@ import (
 // costs a map lookup, plus a write at most once a minute.
 type usageTracker struct {
 	mu     sync.RWMutex
-	at     map[string]time.Time // by username
+	at     map[string]time.Time // time of last use, by user name
 	proven map[string]bool      // hashes of new secrets that were used while older ones still work
 }
 

@@ -8,9 +8,10 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// Hearing returns a function that reports whether a user may read the live events about
-// an environment and a workflow's runs. Either name is "" if the event has none. groups
-// are the groups verified at login.
+// Hearing is the access policy for live events. Given a user and the groups verified
+// at login, it returns a function that reports whether the user may read the live
+// events about an environment and a workflow's runs. Either name is "" if the event
+// has none.
 type Hearing func(user string, groups []string) func(environment, workflow string) bool
 
 // Hear sets the policy for live events and registers the existing workflows. Users

@@ -23,7 +23,7 @@ func lockDir(dir string) (*os.File, error) {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		holder, _ := io.ReadAll(io.LimitReader(f, 20)) // only for the error message
+		holder, _ := io.ReadAll(io.LimitReader(f, 20)) // the lock holder is used only in the error message, so ignore read errors
 		f.Close()
 		if !errors.Is(err, unix.EWOULDBLOCK) {
 			return nil, fmt.Errorf("cannot lock data directory %s (is it on a network file system?): %w", dir, err)

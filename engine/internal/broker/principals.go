@@ -38,9 +38,9 @@ type principal struct {
 	// may refer to the name, and an external server may still let the principal connect.
 	Revoked  bool      `json:"revoked,omitempty"`
 	Sessions []session `json:"sessions,omitempty"` // a person's sessions, newest last
-	Login    *Subject  `json:"login,omitempty"`    // the only OpenID account that the person can sign in with
+	Login    *Subject  `json:"login,omitempty"`    // the only OpenID account that this person may sign in with
 
-	revision uint64 // in the bucket
+	revision uint64 // revision of the principal's entry in the bucket
 }
 
 // oldSecret is a replaced secret that stays valid for a grace period.
@@ -311,7 +311,7 @@ func (s *principals) untilNextExpiry(now time.Time) time.Duration {
 // timing reveals nothing.
 func (s *principals) bySecret(hash string) (found *principal) {
 	if known, ok := s.secretCache.Load(hash); ok {
-		if p := known.(*principal); s.find(p.username()) == p { // it has not changed since
+		if p := known.(*principal); s.find(p.username()) == p { // the principal has not changed since it was cached
 			return p
 		}
 		s.secretCache.Delete(hash)

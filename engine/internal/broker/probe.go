@@ -20,7 +20,7 @@ var ErrFrozen = errors.New("a stream in the store has stopped accepting writes")
 
 const (
 	probeInterval     = 5 * time.Second
-	idleProbeInterval = time.Minute // while the stream is idle and healthy
+	idleProbeInterval = time.Minute // probe interval while the stream is idle and healthy
 	probeTimeout      = 2 * time.Second
 	failuresToReport  = 2 // consecutive failures before reporting; one may be just a slow disk
 	failuresToGiveUp  = 4 // consecutive failures before giving up on the embedded server
@@ -70,7 +70,7 @@ func lastSequence(ctx context.Context, js jetstream.JetStream, stream string) (u
 	return s.CachedInfo().State.LastSeq, nil
 }
 
-// prober monitors one stream.
+// prober checks that one stream still accepts writes.
 type prober struct {
 	stream    string
 	interval  time.Duration
@@ -79,7 +79,7 @@ type prober struct {
 	notify    func(Frozen)
 	setBroken func(stream string, err error)
 	setFull   func(stream string, err error)
-	giveUp    func(error) // nil if a restart would not help
+	giveUp    func(error) // called when the stream stays frozen; nil if a restart would not help
 
 	seen       uint64 // last sequence at the previous check
 	idleChecks int    // consecutive checks that saw no other writes
@@ -102,7 +102,7 @@ func (p *prober) check(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	if err == nil || errors.Is(err, journal.ErrFull) { // a full stream still responds
+	if err == nil || errors.Is(err, journal.ErrFull) { // a full stream responds to the probe, so it is not frozen
 		reported := p.failures >= failuresToReport
 		p.failures = 0
 		p.setBroken(p.stream, nil)

@@ -33,12 +33,12 @@ func TestProber_ReportsOnceThenGivesUp(t *testing.T) {
 		}
 	}
 	last = 7
-	checkExpectingWrites(0) // the stream had a write
-	checkExpectingWrites(1) // the stream was idle
+	checkExpectingWrites(0) // the stream was written to, so it is not probed
+	checkExpectingWrites(1) // the stream was idle, so it is probed
 	last = 8
-	checkExpectingWrites(2) // the only write was the probe
+	checkExpectingWrites(2) // the only write was the probe itself, so the stream is probed again
 	last = 10
-	checkExpectingWrites(2) // another client wrote
+	checkExpectingWrites(2) // another client wrote to the stream, so it is not probed
 	fails = fmt.Errorf("limit: %w", journal.ErrFull)
 	checkExpectingWrites(3)
 	if len(told) != 0 || broken["S"] != nil {
@@ -99,8 +99,8 @@ func TestProber_ToleratesSlowDisk(t *testing.T) {
 	})
 }
 
-// Probes use little space, the last sequence never decreases, and log readers receive
-// probes, so they see no gaps.
+// Probes use little space, and the stream's last sequence never decreases. Log
+// readers receive probes too, so they see no gaps in the sequence.
 func TestProbesLeaveNothingBehind(t *testing.T) {
 	b := startBroker(t, Options{Dir: t.TempDir()})
 	if err := b.EnsureStreams(t.Context()); err != nil {

@@ -25,7 +25,7 @@ const (
 	smallStoreSize  = 256 << 20 // a smaller store triggers a warning
 
 	sizingStream     = "PENSTOCK_ROOM"        // temporary stream for measuring the available storage
-	sizingLockStream = "PENSTOCK_ROOM_BEFORE" // its creator holds the sizing lock; exists until the other streams do
+	sizingLockStream = "PENSTOCK_ROOM_BEFORE" // the engine that creates this stream holds the sizing lock until it has created the other streams
 )
 
 // sizingLockTimeout is how long an engine may take to measure the storage and create
@@ -81,7 +81,7 @@ func (b *Broker) discoverMaxStore(ctx context.Context) error {
 		if list, err = b.streamStatuses(ctx); err != nil {
 			return err
 		}
-		granted, used, settled = sumLimits(list) // another engine may have created them meanwhile
+		granted, used, settled = sumLimits(list) // another engine may have created the streams while this one waited for the lock
 	}
 	if settled {
 		b.maxStore = granted / (100 - reservedPercent) * 100
@@ -92,7 +92,7 @@ func (b *Broker) discoverMaxStore(ctx context.Context) error {
 		return b.warnUnlessRetryable(ctx, err)
 	}
 	if b.Engine.ConnectedClusterName() != "" {
-		granted = max(granted, used) // a cluster counts what is used as well
+		granted = max(granted, used) // a cluster also counts stored data against its storage limit
 	}
 	b.maxStore = free + granted
 	if b.maxStore < smallStoreSize {
@@ -285,12 +285,13 @@ func (b *Broker) limitStreams(ctx context.Context) error {
 			s.limit = max(s.limit, int64(s.have.State.Bytes)/4*5)
 		}
 		if was := s.have.Config.MaxBytes; was > 0 && b.opts.MaxStore == 0 && !s.nearLimit() {
-			s.limit = was // an operator may have chosen it
+			s.limit = was // keep the existing limit, which an operator may have chosen
 		}
 		s.limit = max(s.limit, s.have.Config.MaxBytes)
 		spare -= s.limit
 	}
-	// Streams that exceed their share get the difference from the unused space of others.
+	// If some streams exceed their share of the storage, make up the difference from the
+	// unused space of the other streams.
 	for i := range list {
 		s := &list[i]
 		if spare >= 0 || s.share == 0 || s.have == nil || s.have.Config.MaxBytes > 0 {
@@ -362,7 +363,7 @@ func (b *Broker) watchUsage(ctx context.Context) {
 		list, err := b.streamStatuses(limited)
 		cancel()
 		if err != nil {
-			continue // writers report the error
+			continue // skip this poll; the code that writes to the streams reports such errors
 		}
 		st := &Store{Limit: b.maxStore, DiskFree: -1}
 		for _, s := range list {

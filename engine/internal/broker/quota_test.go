@@ -90,15 +90,16 @@ func TestFullExternalServerStillAcceptsLeases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 100 { // an engine's lease
+	for range 100 { // simulate an engine renewing its lease
 		if _, err := live.Put(t.Context(), "engine.a", make([]byte, 1<<10)); err != nil {
 			t.Fatalf("the lease cannot be renewed: %v", err)
 		}
 	}
 }
 
-// The server removes an empty account's directory in the background, even if a new
-// stream is being created in it.
+// The sizing lock stream must keep the account from being empty, because the server
+// removes an empty account's directory in the background, even while a new stream is
+// being created in it.
 func TestSizingLockStreamIsKeptUntilStreamsExist(t *testing.T) {
 	b := startBroker(t, smallServerOptions(t, 64))
 	engine, _ := jetStreamClients(t, b)
@@ -152,7 +153,7 @@ func TestUnlimitedStreamsGetLimitsWithoutLosingRecords(t *testing.T) {
 		}
 	}
 	engine, work := jetStreamClients(t, b)
-	if err := publishMiB(t, engine, "penstock.log.1.run.r", 12); err != nil { // more than its share
+	if err := publishMiB(t, engine, "penstock.log.1.run.r", 12); err != nil { // exceed the log stream's share of the storage
 		t.Fatal(err)
 	}
 	if err := publishMiB(t, work, events.OutputSubject("r", "s", "a"), 80); err == nil {
@@ -218,7 +219,7 @@ func TestConcurrentEnginesDiscoverClusterStorageLimit(t *testing.T) {
 			b, err := Start(t.Context(), o)
 			if err == nil {
 				err = b.EnsureStreams(t.Context())
-				if b.maxStore < 100<<20 || b.maxStore > 400<<20 { // the second engine may count the first one's trial stream
+				if b.maxStore < 100<<20 || b.maxStore > 400<<20 { // the second engine may count the first engine's temporary sizing stream as used space
 					err = errors.Join(err, fmt.Errorf("of 400 MiB it takes %d", b.maxStore>>20))
 				}
 				err = errors.Join(err, b.Close(context.Background()))

@@ -12,8 +12,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// session is stored with the signed-in principal, so that it ends with the credential.
-// Its secret is as powerful as the credential's.
+// session is a person's sign-in. It is stored with the principal, so that it ends
+// with the credential. Its secret grants the same access as the credential's.
 type session struct {
 	events.Session
 	Secret string `json:"secretSha256"`
@@ -29,10 +29,10 @@ type SignedIn struct {
 // Session limits.
 const (
 	sessionLifetime    = 12 * time.Hour // a working day
-	sessionIdleTimeout = time.Hour      // for a browser with no page open
+	sessionIdleTimeout = time.Hour      // ends the session of a browser that has no console page open
 	linkLifetime       = time.Minute
 
-	maxSessions = 50 // per person; the oldest is evicted
+	maxSessions = 50 // sessions per person; the oldest is evicted
 )
 
 // ByCredential is the authentication method of a session that did not use an OpenID
@@ -120,7 +120,7 @@ func (s *principals) addSession(p *principal, begun events.Session) SignedIn {
 		begun.EndsAt = p.ExpiresAt
 	}
 	list := s.activeSessions(p, now)
-	if p.Secret == "" && begun.By == ByCredential { // the credential came from the last login, so do not outlive it
+	if p.Secret == "" && begun.By == ByCredential { // the credential came from the latest CLI login, so the new session must not outlive that login
 		for _, sess := range slices.Backward(list) {
 			if sess.For == events.SessionCommand && sess.EndsAt.Before(begun.EndsAt) {
 				begun.EndsAt = sess.EndsAt

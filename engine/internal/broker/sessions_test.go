@@ -125,7 +125,7 @@ func TestSessionsAreTheSameOnEveryEngine(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	link := signIn(t, one, "alice", events.SessionLink) // authenticated by the server's configuration
+	link := signIn(t, one, "alice", events.SessionLink) // alice is defined only in the external server's configuration
 	syncCredentials(one, two)
 	in, err := two.SignIn(link.Secret, "")
 	if err != nil {

@@ -56,7 +56,7 @@ func layout(replicas int, maxStore int64) []streamSpec {
 		Subjects: []string{"penstock.audit.>"},
 		Discard:  jetstream.DiscardNew, AllowAtomicPublish: true, DenyDelete: true, DenyPurge: true, Compression: journal.Compression(replicas),
 	}
-	reserved := audit // the configuration from before the audit log was in use
+	reserved := audit // the audit stream as earlier versions created it, before the audit log was in use
 	reserved.Subjects, reserved.AllowAtomicPublish = []string{"penstock.audit.*"}, false
 	list := []streamSpec{
 		{account: events.AccountExt, share: 10, config: jetstream.StreamConfig{
@@ -163,8 +163,8 @@ func measuresBucket() streamSpec {
 	return w
 }
 
-// mirrorsBucket returns another cache bucket. If an entry is missing, the run gets a
-// new chat message.
+// mirrorsBucket returns the cache bucket that stores what was published about each
+// run to external services. If an entry is missing, the run gets a new chat message.
 func mirrorsBucket() streamSpec {
 	w := bucketSpec(events.BucketMirrors, "run status published to Git providers and chat", 1)
 	w.config.MaxAge = mirrorsAge
@@ -303,7 +303,7 @@ func ensureStream(ctx context.Context, nc *nats.Conn, w streamSpec, ours bool) e
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		s, err = js.CreateStream(ctx, want)
 	}
-	if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another engine created it first, with a different limit
+	if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another engine created the stream first, with a different size limit
 		if s, err = js.Stream(ctx, want.Name); errors.Is(err, jetstream.ErrStreamNotFound) {
 			err = errBeingCreated
 		}
@@ -329,7 +329,7 @@ func ensureStream(ctx context.Context, nc *nats.Conn, w streamSpec, ours bool) e
 		return fmt.Errorf("stream %s has the wrong configuration:\n  %s\nrevert it with nats stream edit, or restore it", want.Name, strings.Join(list, "\n  "))
 	}
 	limit := want.MaxBytes
-	if have.MaxBytes <= 0 && limit > 0 { // it was restored, and may hold more than its share
+	if have.MaxBytes <= 0 && limit > 0 { // a restored stream has no limit and may hold more than its share of the storage
 		limit = max(limit, int64(s.CachedInfo().State.Bytes)/4*5)
 	}
 	if ours && limit > 0 && have.MaxBytes < limit {

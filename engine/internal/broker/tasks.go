@@ -41,7 +41,7 @@ func (b *Broker) dropTasksAfterCrash() (consumers []poolKind, err error) {
 		return nil, nil
 	}
 	dir := filepath.Join(b.opts.Dir, "jetstream", events.AccountWork, "streams", events.StreamTasks)
-	list, _ := os.ReadDir(filepath.Join(dir, "obs")) // none at the first start
+	list, _ := os.ReadDir(filepath.Join(dir, "obs")) // the consumer directory does not exist at the first start
 	for _, e := range list {
 		if p, ours := parseConsumerName(e.Name()); ours {
 			consumers = append(consumers, p)

@@ -59,7 +59,8 @@ func TestTaskStreamIsRecreatedAfterUncleanStop(t *testing.T) {
 	}
 }
 
-// Earlier versions synced each task. The server cannot change that setting in place.
+// A task stream from an earlier version, which synced each task to disk, is
+// recreated because the server cannot change that setting in place.
 func TestTaskStreamFromEarlierVersionIsRecreated(t *testing.T) {
 	b := startBroker(t, Options{Dir: t.TempDir()})
 	js, err := jetstream.New(b.Work)

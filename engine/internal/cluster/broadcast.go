@@ -101,7 +101,7 @@ func (p *Peers) Gather(ctx context.Context, topic string, body any, answers int,
 	if err != nil {
 		return nil, err
 	}
-	defer sub.Unsubscribe() // on failure, it ends with the connection
+	defer sub.Unsubscribe() // if Unsubscribe fails, the subscription ends with the connection
 	if err := p.o.Conn.PublishRequest(topicSubject(topic), inbox, data); err != nil {
 		return nil, err
 	}

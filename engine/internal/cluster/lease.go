@@ -58,23 +58,25 @@ type Callbacks interface {
 	Stop(name string)
 }
 
-// Keeper holds partitions and singletons for an engine. It is a Lease in a cluster,
-// and a Single otherwise.
+// Keeper acquires and holds partitions and singletons for an engine. Lease
+// implements it for a cluster, and Single for a standalone engine.
 type Keeper interface {
 	// Run runs until Leave completes or ctx ends; the latter behaves as if the process
 	// were killed. An error is fatal to the engine.
 	Run(ctx context.Context) error
 	// Settled is closed when the initial takeover is complete.
 	Settled() <-chan struct{}
-	// Leave releases everything, so that others can take it, until ctx ends.
+	// Leave releases all partitions and singletons so that other engines can take them.
+	// It gives up when ctx ends.
 	Leave(ctx context.Context)
 	// Valid reports whether this engine's lease is still valid.
 	Valid() bool
 	// Lost tells the Keeper that another engine has taken a partition. It never blocks.
 	Lost(vp int)
-	// Held returns what this engine has finished taking.
+	// Held returns the partitions and singletons that this engine has fully acquired.
 	Held() Set
-	// Told returns what this engine has announced to the others, including pending claims.
+	// Told returns the partitions and singletons that this engine has announced to other
+	// engines as its own, including pending claims.
 	Told() Set
 	// Members returns the live engines: this one first, then the others by name.
 	Members() []Member
@@ -86,18 +88,18 @@ type Keeper interface {
 type Options struct {
 	Registry  Registry
 	Callbacks Callbacks
-	Self      Member        // Instance, Version, Core, Record, TaskKey, HTTP and Offers
+	Self      Member        // describes this engine; set Instance, Version, Core, Record, TaskKey, HTTP and Offers
 	Health    func() Health // sent with each heartbeat; may be nil
 	Beat      time.Duration // heartbeat interval; defaults to 1s
-	Expiry    time.Duration // silence after which an engine is dead; defaults to six beats
+	Expiry    time.Duration // time without a heartbeat after which an engine is considered dead; defaults to six heartbeats
 	Log       *slog.Logger
 }
 
 // ErrReplaced means that a later process has taken this engine's name.
 var ErrReplaced = errors.New("another engine was started with this engine's name")
 
-// Lease is the Keeper of an engine in a cluster. The fields from now onward belong to
-// Run's goroutine.
+// Lease is the Keeper of an engine in a cluster. Only Run's goroutine may access the
+// field named now and the fields after it.
 type Lease struct {
 	o       Options
 	key     string
@@ -105,7 +107,7 @@ type Lease struct {
 	settled chan struct{}
 	done    chan struct{}
 	leave   atomic.Bool
-	until   atomic.Int64 // the lease is valid until then, in nanoseconds since base
+	until   atomic.Int64 // expiry time of the lease, in nanoseconds since base
 
 	mu             sync.Mutex
 	mailbox        []func() // functions for Run to call
@@ -117,23 +119,23 @@ type Lease struct {
 
 	now            time.Time // start of the current loop iteration
 	me             Member
-	held           Set    // taken
-	claims         Set    // to be taken
-	claimed        uint64 // counter of the first entry that carried the claims
-	confirmed      bool   // that entry was seen, with no earlier competing claim
-	taking         bool   // the claims are being taken
-	lost           Set    // lost during the current take
+	held           Set    // partitions and singletons that this engine has acquired
+	claims         Set    // partitions and singletons that this engine has claimed but not yet acquired
+	claimed        uint64 // Counter of the first registry entry that announced the claims
+	confirmed      bool   // the entry with the claims was seen on the watch, with no earlier competing claim
+	taking         bool   // acquisition of the claims is in progress
+	lost           Set    // partitions lost to another engine during the current acquisition
 	cooling        map[int]time.Time
 	job            context.CancelFunc         // cancels the running callback; nil if there is none
 	lapsed         bool                       // the lease has expired, and not everything is released yet
-	seen           map[string]*observedMember // by key
-	clock          time.Duration              // advances only while the registry is responding
+	seen           map[string]*observedMember // engines seen in the registry, by registry key
+	clock          time.Duration              // elapsed time, counted only while the registry is responding
 	ownEntrySeenAt time.Time                  // when our entry was last seen; zero before that and after the lease expires
 	joined         bool                       // our entry has been seen at least once
 	revision       uint64                     // last known revision of our entry
 	putting        bool
-	began          time.Time // when the latest put started
-	putPending     bool      // put again once the in-flight put has finished
+	began          time.Time // when the latest write of our entry started
+	putPending     bool      // write our entry again once the in-flight write has finished
 	stored         time.Time // when we started waiting to see a stored revision
 	awaited        uint64    // newest revision not yet seen on the watch; 0 if none
 	watchSawOwn    bool      // the current watch has delivered our entry
@@ -149,8 +151,8 @@ type Lease struct {
 type observedMember struct {
 	m        Member
 	revision uint64
-	at       time.Time     // by the server's clock
-	changed  time.Duration // by Lease.clock
+	at       time.Time     // when the entry was stored, by the server's clock
+	changed  time.Duration // value of Lease.clock when the entry last changed
 	foreign  bool          // not a valid engine entry
 	removing bool
 }
@@ -254,7 +256,7 @@ func (l *Lease) Leave(ctx context.Context) {
 	l.leave.Store(true)
 	l.post(func() {
 		if l.taking {
-			l.job() // cancel the take; what is not taken needs no release
+			l.job() // cancel the acquisition, since partitions that were never acquired need no release
 		}
 		l.requestPut()
 	})
@@ -307,8 +309,8 @@ func (l *Lease) Run(ctx context.Context) error {
 	return nil
 }
 
-// beginIteration fixes the current time for one iteration of Run, even if the process
-// pauses during it, and detects an expired lease.
+// beginIteration records the current time for use throughout one iteration of Run,
+// even if the process pauses during it, and detects an expired lease.
 func (l *Lease) beginIteration() {
 	l.now = time.Now()
 	if l.lapsed || l.ownEntrySeenAt.IsZero() || int64(l.now.Sub(l.base)) < l.until.Load() {
@@ -317,7 +319,7 @@ func (l *Lease) beginIteration() {
 	l.o.Log.Error("this engine's lease expired because NATS did not respond or the process was suspended; releasing all partitions",
 		"partitions", l.held.Partitions.Len(), "singletons", l.held.Singletons)
 	l.lapsed = true
-	l.ownEntrySeenAt = time.Time{} // take nothing until our view is current again
+	l.ownEntrySeenAt = time.Time{} // acquire nothing until our view of the registry is current again
 	if l.job != nil {
 		l.job()
 	}
@@ -388,7 +390,7 @@ func (l *Lease) flushPut(ctx context.Context) {
 func (l *Lease) putDone(revision uint64, began time.Time, err error) {
 	l.putting = false
 	if err != nil {
-		if !errors.Is(err, ErrConflict) { // on a conflict, an earlier put of ours succeeded, or the watch leads to ErrReplaced
+		if !errors.Is(err, ErrConflict) { // a conflict is not logged: either an earlier write of ours succeeded, or the watch will report ErrReplaced
 			l.o.Log.Warn("could not renew this engine's lease; retrying", "error", err)
 		}
 		l.await(1) // the watch will deliver the current entry

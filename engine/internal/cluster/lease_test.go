@@ -25,7 +25,7 @@ type testCluster struct {
 	bucket           jetstream.KeyValue
 	registry         cluster.Registry
 	mu               sync.Mutex
-	holder           map[int]string // by partition, according to the callbacks
+	holder           map[int]string // the engine that holds each partition, according to the callbacks
 	singletonHolder  map[string]string
 	doubleOwnerships []string
 	takeErr          error // returned by Take
@@ -480,7 +480,7 @@ func TestOthersDetectsEnginesBeforeJoining(t *testing.T) {
 		sees("a", false)
 		a := w.start("a")
 		<-a.Settled()
-		sees("a", false) // ignores the entry of an earlier process with this name
+		sees("a", false) // an engine does not count a registry entry under its own name as another engine
 		sees("b", true)
 		a.kill()
 		sees("b", true)

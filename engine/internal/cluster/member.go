@@ -20,12 +20,12 @@ type Member struct {
 	Counter  uint64    `json:"n"`    // incremented with each update
 	Since    time.Time `json:"since"`
 	Version  string    `json:"version"`
-	Core     int       `json:"core"`    // version of its decision core
-	Record   int       `json:"record"`  // newest record format that it can read
-	TaskKey  string    `json:"taskKey"` // public key for its task signatures, base64
+	Core     int       `json:"core"`    // version of the engine's decision logic
+	Record   int       `json:"record"`  // newest record format that the engine can read
+	TaskKey  string    `json:"taskKey"` // base64 public key that verifies the engine's task signatures
 	HTTP     string    `json:"http,omitempty"`
-	Offers   []string  `json:"offers"` // singletons that it can run
-	Holds    Set       `json:"holds"`  // what it holds or has claimed
+	Offers   []string  `json:"offers"` // singletons that the engine can run
+	Holds    Set       `json:"holds"`  // partitions and singletons that the engine holds or has claimed
 	Leaving  bool      `json:"leaving,omitempty"`
 	Health
 }
@@ -34,8 +34,8 @@ type Member struct {
 type Health struct {
 	Stopped []Stopped `json:"stopped,omitempty"` // partitions that were stopped
 	Halted  int       `json:"halted,omitempty"`  // total number stopped; Stopped may be truncated
-	Clock   string    `json:"clock,omitempty"`   // why its timers are held; empty when they are not
-	Differ  []Stopped `json:"differ,omitempty"`  // running partitions in which a decision replays to a different result
+	Clock   string    `json:"clock,omitempty"`   // why the engine's timers are paused; empty if they are not
+	Differ  []Stopped `json:"differ,omitempty"`  // running partitions in which replaying a recorded decision gives a different result
 	Folders []string  `json:"folders,omitempty"` // definition folders whose local copies differ from the active definitions
 }
 
@@ -45,7 +45,8 @@ type Stopped struct {
 	Reason    string `json:"reason"`
 }
 
-// Limits on the reported partitions, so that the entry stays small enough.
+// Limits on the stopped partitions that an engine reports, which keep its registry
+// entry small.
 const (
 	maxStopped = 32
 	maxReason  = 300

@@ -18,7 +18,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus/funnel"
 )
 
-// Owner owns the partitions of this process. *partition.Owner implements it.
+// Owner handles commands and queries for the partitions that this process holds.
+// *partition.Owner implements it.
 type Owner interface {
 	Do(ctx context.Context, agg, id string, in record.Input) events.Answer
 	Go(agg, id string, in record.Input, reply func(events.Answer))

@@ -219,7 +219,7 @@ func TestEmptyListenersDifferFromUnknown(t *testing.T) {
 func TestRequestWaitsForPartitionMove(t *testing.T) {
 	s := startNATSServer(t)
 	a, b, c := startNode(t, s, "a"), startNode(t, s, "b"), startNode(t, s, "c", 2)
-	c.owns[2].Store(false) // still subscribed, but no longer the owner
+	c.owns[2].Store(false) // engine c is still subscribed to the partition but no longer owns it
 	got := make(chan events.Answer)
 	go func() { got <- a.Peers.Do(t.Context(), record.Environment, environmentIn(2), newInput("1")) }()
 	c.Quit(2)
@@ -227,8 +227,9 @@ func TestRequestWaitsForPartitionMove(t *testing.T) {
 	if a := <-got; a.Reason != "b" {
 		t.Errorf("%+v", a)
 	}
-	// While both are subscribed, b may receive the command along with c, and again when it
-	// is retried after c rejects it. The owner deduplicates it by ID.
+	// While both b and c are subscribed, b may receive the command twice: once together
+	// with c, and again when it is retried after c rejects it. The owner deduplicates
+	// commands by ID.
 	asked := b.inputs()
 	if len(asked) == 0 || slices.ContainsFunc(asked, func(in record.Input) bool { return in.ID != "1" }) {
 		t.Errorf("b was asked %+v", asked)
@@ -270,9 +271,9 @@ func TestLeaseExpiryMidRequestReturnsOnlyRecordedResults(t *testing.T) {
 					return <-got
 				},
 			} {
-				s := startNATSServer(t) // a request from the previous case may still be in flight
+				s := startNATSServer(t) // use a new server, because a request from the previous case may still be in flight
 				nodes := map[string]*node{"a": startNode(t, s, "a"), "b": startNode(t, s, "b", 2)}
-				timeout := 300 * time.Millisecond // stale responses are retried until then
+				timeout := 300 * time.Millisecond // requests that get stale responses are retried until this timeout
 				if want == "" {
 					timeout = time.Minute
 				}

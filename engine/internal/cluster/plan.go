@@ -70,8 +70,9 @@ func preferredInstance(thing string, members []Member, can func(Member) bool) (i
 	return instance
 }
 
-// weight must be identical in every version. Otherwise engines of different versions
-// would disagree for as long as both run.
+// weight returns the rendezvous hash of an engine for a partition or singleton. It
+// must be identical in every version, or engines of different versions would
+// disagree about the assignment for as long as both run.
 func weight(instance, thing string) uint64 {
 	h := fnv.New64a()
 	io.WriteString(h, instance) // hash.Write never fails

@@ -33,8 +33,9 @@ func nonLeavingMembers(members []Member) []Member {
 	return slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.Leaving })
 }
 
-// The engine that writes the audit log, for example, must be able to read every other
-// engine's records.
+// Singletons go to engines that support the newest record format. The engine that
+// writes the audit log, for example, must be able to read every other engine's
+// records.
 func TestSingletonsPreferNewestRecordFormat(t *testing.T) {
 	for i := range 50 {
 		older := Member{Instance: fmt.Sprint("a", i), Record: 1, Offers: singletonNames}
@@ -164,7 +165,8 @@ func TestRebalancingNeverCreatesTwoHolders(t *testing.T) {
 	})
 }
 
-// Pins the hash, because changing it would make different versions disagree.
+// The hash values are pinned, because changing them would make different versions
+// disagree about the assignment.
 func TestWeightsAreStable(t *testing.T) {
 	for _, c := range []struct {
 		instance, thing string

@@ -18,7 +18,7 @@ func (l *Lease) applyRegistryEntry(ctx context.Context, e Entry) {
 	switch {
 	case e.Caught:
 		if !l.watchSawOwn {
-			l.revision = 0 // we have no entry
+			l.revision = 0 // the registry has no entry for this engine
 		}
 		l.caughtUp = true
 		l.requestPut()
@@ -40,7 +40,7 @@ func (l *Lease) applyEngineEntry(ctx context.Context, e Entry) {
 	}
 	if e.Value == nil {
 		delete(l.seen, e.Key)
-		if own { // another engine removed our entry as long dead
+		if own { // another engine considered this one dead and removed its entry, so write it again
 			l.requestPut()
 		}
 		return
@@ -171,8 +171,8 @@ func (l *Lease) rebalance(ctx context.Context) {
 	}
 }
 
-// markSettled signals that the initial takeover is complete. It publishes the snapshot
-// first, because waiters call Held next.
+// markSettled signals that the initial takeover is complete. It publishes the
+// snapshot first, because callers that wait on Settled call Held next.
 func (l *Lease) markSettled() {
 	select {
 	case <-l.settled:
@@ -222,7 +222,7 @@ func (l *Lease) take(ctx context.Context) {
 func (l *Lease) finishTake(err error) {
 	got := l.claims
 	if err != nil {
-		if !l.leave.Load() && !l.lapsed { // otherwise it was canceled
+		if !l.leave.Load() && !l.lapsed { // do not log an error caused by leaving the cluster or by an expired lease
 			l.o.Log.Error("could not take over partitions; retrying", "partitions", got.Partitions.Len(), "error", err)
 		}
 		failed := Set{Partitions: got.Partitions}
@@ -240,11 +240,12 @@ func (l *Lease) finishTake(err error) {
 // releaseTimeout limits how long in-flight work may delay the release of partitions.
 const releaseTimeout = 20 * time.Second
 
-// release gives up the set and announces that when it is done.
+// release gives up the given partitions and singletons, and announces the release
+// once it is complete.
 func (l *Lease) release(ctx context.Context, gone Set) {
 	limit := releaseTimeout
 	if l.lapsed {
-		limit = l.o.Beat // other engines own it by now, or no engine can write
+		limit = l.o.Beat // do not wait long: either other engines own the partitions by now, or no engine can write
 	}
 	l.startJob(ctx, func(ctx context.Context) error {
 		for _, name := range gone.Singletons {
@@ -253,7 +254,7 @@ func (l *Lease) release(ctx context.Context, gone Set) {
 		if gone.Partitions.Len() == 0 {
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(ctx, limit) // starts after the singletons have stopped
+		ctx, cancel := context.WithTimeout(ctx, limit) // the timeout starts only after the singletons have stopped
 		defer cancel()
 		return l.o.Callbacks.Release(ctx, gone.Partitions.List())
 	}, func(err error) {

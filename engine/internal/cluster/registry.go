@@ -29,7 +29,8 @@ var ErrConflict = errors.New("the entry was changed by another writer")
 
 // Others reports whether another engine has sent a heartbeat recently enough to be
 // alive. It runs before an engine joins and compares this host's clock with the
-// server's, so only the order of work may depend on it.
+// server's, so callers may use the result to order their work but must not rely on
+// it for correctness.
 func Others(ctx context.Context, b Registry, instance string) (bool, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -64,7 +65,8 @@ func (b Registry) Put(ctx context.Context, key string, value []byte, last uint64
 	return revision, wrapConflict(err)
 }
 
-// Delete removes a key under the same condition.
+// Delete removes a key if its revision is still last, and returns ErrConflict
+// otherwise.
 func (b Registry) Delete(ctx context.Context, key string, last uint64) error {
 	return wrapConflict(b.kv.Delete(ctx, key, jetstream.LastRevision(last)))
 }
@@ -87,7 +89,7 @@ func (b Registry) Watch(ctx context.Context) (<-chan Entry, error) {
 	out := make(chan Entry)
 	go func() {
 		defer close(out)
-		defer w.Stop() // on failure, its consumer expires automatically
+		defer w.Stop() // if Stop fails, the watcher's consumer expires automatically
 		for {
 			var e Entry
 			select {

@@ -2,8 +2,9 @@ package cluster
 
 import "testing"
 
-// Callers wait for Settled and then call Held. When Held was still empty, the engine
-// did not wait for its definitions, and early events started no runs.
+// Held must be current once Settled is closed. This is a regression test: when Held
+// was still empty, the engine did not wait for its definitions, and early events
+// started no runs.
 func TestHeldIsCurrentWhenSettled(t *testing.T) {
 	l := New(Options{Self: Member{Instance: "a"}})
 	l.held = Partitions(7).Union(Singletons("sources"))

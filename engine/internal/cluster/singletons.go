@@ -7,12 +7,12 @@ import (
 
 // Work runs singletons: named jobs that only one engine runs at a time.
 type Work struct {
-	Do    map[string]func(ctx context.Context) // each runs until ctx ends
+	Do    map[string]func(ctx context.Context) // the jobs by name; each runs until ctx ends
 	In    context.Context                      // parent context; context.Background when nil
 	Ready <-chan struct{}                      // jobs wait until it is closed; nil means no wait
 
 	mu      sync.Mutex
-	running map[string]func() // each stops its job and waits for it
+	running map[string]func() // for each running job, a function that stops it and waits for it to return
 }
 
 // Start implements Callbacks.
@@ -63,7 +63,7 @@ func (w *Work) Stop(name string) {
 	delete(w.running, name)
 }
 
-// StopAll stops everything.
+// StopAll stops all running singletons.
 func (w *Work) StopAll() {
 	for name := range w.Do {
 		w.Stop(name)

@@ -24,26 +24,28 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Connection is an external service and the credentials for both directions.
+// Connection describes an external service, with the credentials for calling it and
+// for verifying its requests.
 type Connection struct {
 	Name         string    `json:"name"`
 	Kind         string    `json:"kind"`                   // one of Kinds
 	URL          string    `json:"url,omitempty"`          // URL of a self-hosted server, such as https://git.acme.example
 	Repositories []string  `json:"repositories,omitempty"` // Git providers only: repositories with an installed webhook
 	NoComments   bool      `json:"noComments,omitempty"`   // Git providers only: do not comment on merge requests
-	By           string    `json:"by"`                     // who created it
+	By           string    `json:"by"`                     // the user who created the connection
 	At           time.Time `json:"at"`
 
-	// Secrets by name, one of the constants below. The value may be env:NAME or
-	// file:PATH, which Secret reads on the server.
+	// Secrets holds the connection's secrets, keyed by the Secret constants below. A
+	// value may be a reference of the form env:NAME or file:PATH, which the Secret
+	// method resolves on the server.
 	Secrets map[string]string `json:"-"`
 }
 
 // Secrets of a connection.
 const (
 	SecretWebhook = "webhook" // verifies requests from the service
-	SecretToken   = "token"   // authenticates to its API
-	SecretApp     = "app"     // opens a socket to it, instead of webhooks
+	SecretToken   = "token"   // authenticates requests to the service's API
+	SecretApp     = "app"     // opens a socket to the service, as an alternative to webhooks
 )
 
 // Kinds of connections.
@@ -93,7 +95,7 @@ var ErrUnknown = errors.New("connection not found")
 // Sealed stores encrypted values. *secrets.Store implements it.
 type Sealed interface {
 	PutNamed(ctx context.Context, name string, value []byte) error
-	GetNamed(ctx context.Context, name string) ([]byte, error) // nil if there is none
+	GetNamed(ctx context.Context, name string) ([]byte, error) // returns nil if no value has that name
 	RemoveNamed(ctx context.Context, name string) error
 }
 

@@ -30,7 +30,7 @@ type Mirror interface {
 
 // Change is the input to Mirror.Update.
 type Change struct {
-	Run    *events.RunView // as returned by run.get
+	Run    *events.RunView // the run, as returned by the run.get API
 	News   []events.Event  // events since the last Update that Shows accepted
 	Before []byte          // the Memory returned by the last Update of this run
 }
@@ -44,11 +44,11 @@ type Shown struct {
 // Busy and Refused classify errors from external services.
 type (
 	Busy    = forgeapi.Busy    // the service is temporarily unavailable for all runs
-	Refused = forgeapi.Refused // not retried until the run changes
+	Refused = forgeapi.Refused // the service rejected the update, which is not retried until the run changes
 )
 
-// Ask sends a request to the engine with administrator permissions. A rejection is
-// a *bus.Refusal.
+// Ask sends a request to the engine with administrator permissions. If the engine
+// rejects the request, the error is a *bus.Refusal.
 type Ask func(ctx context.Context, verb string, request, result any) error
 
 // Options configure Run.
@@ -65,7 +65,7 @@ type Options struct {
 type Status struct {
 	Error string    `json:"error,omitempty"` // set if the last update failed
 	Since time.Time `json:"since,omitzero"`  // when the failures started
-	Owes  bool      `json:"owes,omitempty"`  // the update is being retried
+	Owes  bool      `json:"owes,omitempty"`  // whether the failed update is being retried
 }
 
 const (
@@ -117,7 +117,7 @@ type pending struct {
 	due      time.Time
 	working  bool
 	events   []events.Event
-	inFlight int // how many of events the current update includes
+	inFlight int // number of entries in events that the current update includes
 	tries    int
 	since    time.Time // time of the first failure
 }
@@ -139,8 +139,8 @@ func (f *follower) loadState(ctx context.Context) error {
 	if f.savedStatus, err = f.Memory.Status(ctx); err != nil {
 		return err
 	}
-	f.status = f.savedStatus        // an earlier failure is still unresolved
-	if f.at = cursor; cursor == 0 { // skip past events at the first start
+	f.status = f.savedStatus        // keep reporting a failure from before the restart
+	if f.at = cursor; cursor == 0 { // at the first start, skip all existing events
 		var end events.EventPage
 		if err := f.Ask(ctx, events.VerbEvents, events.ReadEvents{End: true}, &end); err != nil {
 			return err
@@ -268,14 +268,14 @@ func (f *follower) update(ctx context.Context, run string, news []events.Event) 
 	var view events.RunView
 	if err := f.Ask(ctx, events.VerbGet, events.GetRun{Run: run}, &view); err != nil {
 		if refusal, ok := errors.AsType[*bus.Refusal](err); ok && refusal.Code == events.CodeNotFound {
-			return shown, nil // it was removed
+			return shown, nil // the run no longer exists, so there is nothing to publish
 		}
 		return shown, err
 	}
 	if shown, err = f.Mirror.Update(ctx, Change{&view, news, before.Memory}); err != nil && shown.Memory == nil {
 		return shown, err
 	}
-	store, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second) // already published, so store even if ctx is canceled
+	store, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second) // the update is already published, so store its result even if ctx is canceled
 	defer cancel()
 	return shown, cmp.Or(err, f.Memory.Put(store, run, before, shown))
 }

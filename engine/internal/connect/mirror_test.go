@@ -122,7 +122,8 @@ func runMirror(t *testing.T, kv jetstream.KeyValue, in *fakeEventLog, b *recordi
 	return told
 }
 
-// waitForCursor waits until a mirror has found the end of the events.
+// waitForCursor waits until a mirror has stored its initial cursor at the end of the
+// event log.
 func waitForCursor(t *testing.T, kv jetstream.KeyValue) {
 	t.Helper()
 	w, err := kv.Watch(t.Context(), "board.cursor")
@@ -147,7 +148,7 @@ func TestRun_BatchesEvents(t *testing.T) {
 	if slices.Sort(told); !slices.Equal(told, []string{"a: 2 5 +", "b: 4 +"}) {
 		t.Errorf("told %q", told)
 	}
-	in.appendEvents("a", "quiet") // while the mirror is stopped
+	in.appendEvents("a", "quiet") // these events occur while the mirror is stopped
 	if told := runMirror(t, kv, in, &recordingMirror{}, 1, nil); !slices.Equal(told, []string{"a: 6 ++"}) {
 		t.Errorf("after a start, told %q", told)
 	}

@@ -77,8 +77,9 @@ func (s *Sink) post(ctx context.Context, e *events.Event) error {
 	return Judge(res, req.URL.Host)
 }
 
-// Judge converts an HTTP response to nil, a *Refused or a *Busy. A wrong URL or
-// token can be fixed, so only a rejection of the content itself is permanent.
+// Judge converts an HTTP response to nil on success, a *Refused for a permanent
+// failure, or a *Busy for one that can be retried. A wrong URL or token can be
+// fixed, so only a rejection of the content itself is permanent.
 func Judge(res *http.Response, who string) error {
 	err := fmt.Errorf("%s responded with %s", who, res.Status)
 	switch {

@@ -148,7 +148,7 @@ func weakens(a *events.Applied) bool {
 }
 
 // refuseWeaker marks the whole change as refused if it weakens a safeguard, and
-// returns a problem for each weakening.
+// returns a problem for each weakened safeguard.
 func refuseWeaker(a *events.Applied) (problems []workflows.Problem) {
 	if !weakens(a) {
 		return nil
@@ -264,7 +264,7 @@ type plan struct {
 	problems     []workflows.Problem
 	good         []parse.Document // the valid documents of read, with their origins
 	removed      map[key]bool     // documents to remove
-	keptByOrigin map[key]bool     // submitted unchanged without permission; they keep their origin
+	keptByOrigin map[key]bool     // documents submitted unchanged by a user or source without permission; they keep their origin
 	excused      []parse.Document // documents that are invalid regardless of the rest of the change
 }
 
@@ -335,7 +335,7 @@ func (p *plan) resolve(source string) (*parse.Set, []workflows.Problem) {
 			back = p.culprits(lost)
 		}
 		if len(back) == 0 {
-			return set, told // reverting cannot help: this version rejects an active document
+			return set, told // reverting cannot help, because this version of Penstock rejects an already active document
 		}
 		for _, d := range back {
 			told = append(told, p.problem(d, source, lost, problems))
@@ -349,7 +349,8 @@ func (p *plan) resolve(source string) (*parse.Set, []workflows.Problem) {
 const maxCulprits = 30
 
 // culprits returns the changes to revert when declared dependencies do not explain
-// the lost documents: one change whose reversal loses fewer, or else all changes.
+// why the lost documents became invalid. It returns a single change if reverting it
+// saves any of them, and otherwise all changes.
 func (p *plan) culprits(lost []parse.Document) []parse.Document {
 	all := p.revertible()
 	for _, d := range all[:min(len(all), maxCulprits)] {

@@ -55,8 +55,8 @@ func judgedAs(c *workflows.Catalog, d parse.Document) any {
 	return &workflows.Roles{}
 }
 
-// keeps reports whether an active document is reserved for its source, which must
-// be watched and allowed to apply it.
+// keeps reports whether only its own source may change an active document. That is
+// the case if the source is watched and is allowed to apply the document.
 func (s *Store) keeps(d parse.Document) bool {
 	now := s.active()
 	b := applier{source: d.Origin.Source, owner: now.owner.Source}
@@ -143,7 +143,7 @@ func (b applier) refusal(c *workflows.Catalog, d parse.Document, do string) work
 	default:
 		why = describeLimits(c, lines)
 	}
-	if do == "bring" && b.may(c, workflows.RemovalOf(judgedAs(c, d))) { // the name is allowed, so the contents are the cause
+	if do == "bring" && b.may(c, workflows.RemovalOf(judgedAs(c, d))) { // the applier may use this name, so the document's contents caused the denial
 		if w := c.Workflows[d.Name]; d.Kind == workflows.KindWorkflow && w != nil && len(c.Unclaimed(w)) > 0 {
 			pools := strings.Join(c.Unclaimed(w), ", ")
 			why = "it uses pool " + pools + ", and no permission specifies which workflows that pool accepts"
@@ -170,7 +170,7 @@ func (b applier) refusal(c *workflows.Catalog, d parse.Document, do string) work
 		out.Hint = fmt.Sprintf("to allow it, add this permission to Roles: {%s, definitions: [%s]}", line, quoted(names...))
 	}
 	verb := do
-	if do == "bring" { // "bring" is part of the error code, so only the message says "apply"
+	if do == "bring" { // error codes keep the term "bring", but messages say "apply"
 		verb = "apply"
 	}
 	out.Message = fmt.Sprintf("%s may not %s %s %s: %s", who, verb, d.Kind, d.Name, why)

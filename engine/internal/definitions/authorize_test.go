@@ -91,7 +91,7 @@ func TestApply_RequiresPermission(t *testing.T) {
 	s := newOwnedStore(t)
 	steal := "{roles: {lead: {users: [mate]}}}"
 	for _, row := range []struct {
-		who  string // a source, or a person
+		who  string // the source or person that applies the document
 		file parse.File
 		why  string // expected in the error; empty if the document is accepted
 	}{
@@ -102,7 +102,7 @@ func TestApply_RequiresPermission(t *testing.T) {
 		{shopSource, environmentFile("shop-test", "{tier: test}"), ""},
 		{shopSource, environmentFile("shop-mine", "{team: payroll}"), "selects environments by one of its labels"},
 		{shopSource, rolesFile("mine", steal), "only " + platformSource + " (the installation's owner), administrators and roles with all permissions (acme.yaml:7) may apply Roles"},
-		{otherSource, releaseWorkflowFile("tidy", "payroll"), ""}, // no permission names this source
+		{otherSource, releaseWorkflowFile("tidy", "payroll"), ""}, // a source that no permission names may still apply workflows
 		{otherSource, channelFile("chat"), "no permission names it, so it may apply only Workflows, WorkflowTemplates and Scenarios"},
 		{otherSource, rolesFile("mine", steal), "move it to " + platformSource},
 		{"cleo", releaseWorkflowFile("shop-three", "shop-staging"), "cleo may not apply Workflow shop-three"},

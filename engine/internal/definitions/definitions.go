@@ -45,7 +45,7 @@ const (
 	currentKey = "current"
 	// installationKey holds the installation's unique ID.
 	installationKey = "installation"
-	originsKey      = "origins" // latest origins of the current documents; a catalog's list has their first origins
+	originsKey      = "origins" // holds the latest origin of each active document; a catalog's list has only the first origin
 )
 
 // Store holds the definitions of an installation.
@@ -124,7 +124,7 @@ func Open(ctx context.Context, kv jetstream.KeyValue, log *slog.Logger, owned bo
 	if err == nil {
 		err = s.put(ctx, empty.Documents, empty.Catalog().Digest)
 	}
-	if errors.Is(err, errChanged) { // another engine was faster
+	if errors.Is(err, errChanged) { // another engine initialized the store first
 		_, err = s.refresh(ctx)
 	}
 	return s, err
@@ -301,7 +301,7 @@ func (s *Store) ByDigest(digest string) (*workflows.Catalog, error) {
 		return nil, fmt.Errorf("definitions %s: %w", digest, err)
 	}
 	cat := set.Catalog()
-	if cat.Digest != digest { // this version rejects some documents; the rest are unchanged
+	if cat.Digest != digest { // this version rejects some of the documents, so restore the catalog's original digest
 		c := *cat
 		c.Digest = digest
 		cat = &c
@@ -529,7 +529,7 @@ func memoryKey(source string) string {
 // source.
 func (s *Store) Recall(ctx context.Context, source string) (m Memory, err error) {
 	_, err = s.loadJSON(ctx, memoryKey(source), &m)
-	if _, other := errors.AsType[*json.UnmarshalTypeError](err); other { // written by another version; report again
+	if _, other := errors.AsType[*json.UnmarshalTypeError](err); other { // discard state written by another version, at the cost of reporting problems again
 		return Memory{}, nil
 	}
 	if err != nil {
@@ -627,8 +627,8 @@ func (s *Store) Meaning(ctx context.Context, before, after []events.Definition) 
 	return s.meaning(was, is), nil
 }
 
-// Once returns a catalog of only the listed documents, which were active at some
-// time and are identified by kind, name and digest.
+// Once returns a catalog that contains only the listed documents. They are
+// identified by kind, name and digest, and must have been active at some time.
 func (s *Store) Once(ctx context.Context, list []events.Definition) (*workflows.Catalog, error) {
 	stored := make([]entry, len(list))
 	for i, d := range list {

@@ -118,7 +118,7 @@ func TestApply_SurvivesRestart(t *testing.T) {
 	if again.Current().Digest != s.Current().Digest || again.Current().Workflows["one"] == nil || again.Current().Workflows["two"] == nil {
 		t.Errorf("after a restart: %+v", again.List())
 	}
-	for _, digest := range []string{empty, first} { // runs are pinned to them
+	for _, digest := range []string{empty, first} { // earlier catalogs must stay loadable, because runs refer to them
 		if cat, err := again.ByDigest(digest); err != nil || cat.Digest != digest {
 			t.Errorf("catalog %s: %v", digest, err)
 		}
@@ -174,13 +174,13 @@ func TestRead_ReturnsSourceText(t *testing.T) {
 	catalog := s.Current().Digest
 	var read []events.DefinitionText
 	for q := (events.ReadDefinitions{}); ; {
-		page, err := s.Read(t.Context(), q, 1) // one byte, so one document per page
+		page, err := s.Read(t.Context(), q, 1) // a one-byte limit yields one document per page
 		if err != nil || len(page.Documents) != 1 {
 			t.Fatalf("%+v, %v", page, err)
 		}
 		read = append(read, page.Documents...)
 		if len(read) == 1 {
-			apply(t, s, workflowFile("three", "notify")) // must not affect later pages
+			apply(t, s, workflowFile("three", "notify")) // a change during pagination must not affect later pages
 		}
 		if page.Next == 0 {
 			break
@@ -291,7 +291,7 @@ func testConcurrentFirstStart(t *testing.T, key string) {
 		t.Errorf("the slower engine knows %q as the owner, the next one %q", slow.Owner(), openStore(t, kv).Owner())
 	}
 
-	// The slower engine must not claim ownership for its own folder either.
+	// The engine that lost the race must not make its own folder the owner either.
 	setOwner(t, openStore(t, kv), definitions.ByHand)
 	if _, err := slow.Refresh(t.Context()); err != nil {
 		t.Fatal(err)

@@ -25,7 +25,7 @@ const ownerKey = "owner"
 // ownership is the stored owner record.
 type ownership struct {
 	Source string  `json:"source,omitempty"`
-	Left   []entry `json:"left,omitempty"` // Roles that were deactivated when an owner was set
+	Left   []entry `json:"left,omitempty"` // Roles documents that were deactivated when an owner was set
 
 	revision uint64 // bucket revision; 0 if nothing is stored
 }

@@ -16,12 +16,14 @@ import (
 )
 
 const (
-	// packAfter is the minimum age of a catalog's list before it is packed. Until
-	// then, an older engine that is about to be upgraded can still read it.
+	// packAfter is the minimum age of a catalog's document list before it is packed into
+	// a delta. Until then, an older engine that is about to be upgraded can still read
+	// it.
 	packAfter    = 24 * time.Hour
-	packDelay    = time.Hour // delay after startup, for the same reason
+	packDelay    = time.Hour // delay after startup before packing, so that older engines can be upgraded first
 	packInterval = 24 * time.Hour
-	// minPackRatio is how many times smaller a packed list must be.
+	// minPackRatio is the minimum ratio of a document list's full size to its packed
+	// size. A list that compresses less stays unpacked.
 	minPackRatio = 4
 )
 
@@ -29,7 +31,7 @@ const (
 // each change to one document would store the full list forever, because runs and
 // records refer to their catalog.
 type packed struct {
-	Base string `json:"base"` // digest of the other catalog
+	Base string `json:"base"` // digest of the catalog that the delta is relative to
 	List []part `json:"list"`
 }
 
@@ -135,7 +137,7 @@ func (s *Store) Pack(ctx context.Context, before time.Time) error {
 	for _, key := range whole {
 		digest := "sha256:" + strings.TrimPrefix(key, "catalog.")
 		stored, err := s.kv.Get(ctx, key)
-		if errors.Is(err, jetstream.ErrKeyNotFound) { // another engine has packed it
+		if errors.Is(err, jetstream.ErrKeyNotFound) { // another engine has already packed this list
 			continue
 		}
 		if err != nil {
@@ -159,13 +161,13 @@ func (s *Store) Pack(ctx context.Context, before time.Time) error {
 			continue
 		}
 		_, err = s.kv.Create(ctx, keyOf("packed", digest), small)
-		if errors.Is(err, jetstream.ErrKeyExists) { // left by an interrupted engine, or from when the catalog was last active
+		if errors.Is(err, jetstream.ErrKeyExists) { // a packed list remains from an interrupted engine, or from when the catalog was last active
 			there, err := s.kv.Get(ctx, keyOf("packed", digest))
 			if err != nil {
 				return err
 			}
 			if !bytes.Equal(there.Value(), small) {
-				continue // packed lists are immutable, so that they cannot form a cycle
+				continue // never overwrite a packed list, because deltas could then form a cycle
 			}
 		} else if err != nil {
 			return fmt.Errorf("pack definitions %s: %w", digest, err)

@@ -31,7 +31,7 @@ type Index struct {
 	mu        sync.RWMutex
 	runs      *runs
 	envs      map[string]environment
-	marks     map[string]marks // by digest
+	marks     map[string]marks // marks on artifacts, by artifact digest
 	marked    atomic.Int64     // how many digests have marks
 	listeners *listeners
 	schedules map[string]bool // IDs of all schedules ever observed
@@ -247,8 +247,8 @@ func (x *Index) OldestWaiting() time.Time {
 	return time.Time{}
 }
 
-// List returns a page of runs, newest first, of the workflows that may allows. The
-// cursor is the ID of the last run on the previous page.
+// List returns a page of runs, newest first, limited to the workflows for which may
+// returns true. The cursor is the ID of the last run on the previous page.
 func (x *Index) List(q events.ListRuns, may func(workflow string) bool) Page {
 	x.rlockSorted()
 	defer x.mu.RUnlock()

@@ -48,7 +48,7 @@ func TestObserve_ManyRunsOutOfOrder(t *testing.T) {
 	const n = 60_000
 	x := index.New()
 	for i := range n {
-		at := (i*7919)%n + 1 // each once, shuffled
+		at := (i*7919)%n + 1 // visit each position once, in shuffled order
 		observeRun(x, fmt.Sprintf("run%06d", at), "w", "running", int64(at), 1)
 	}
 	for i := range 2 * 50 { // later inserts still work

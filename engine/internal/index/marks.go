@@ -6,13 +6,14 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 )
 
-// marks are the marks on a digest after its v-th record.
+// marks holds the marks that flag an artifact digest as bad, as of record version v.
 type marks struct {
 	v    int64
 	list []record.Mark
 }
 
-// observeMarks stores the marks on a digest. The caller holds the write lock.
+// observeMarks indexes the marks that flag an artifact digest as bad. The caller
+// must hold the write lock.
 func (x *Index) observeMarks(e partition.Entry) {
 	state, ok := e.State.(*env.Marks)
 	before := x.marks[e.ID]
@@ -26,7 +27,8 @@ func (x *Index) observeMarks(e partition.Entry) {
 // HasMarks reports whether any artifact is marked as bad. It takes no lock.
 func (x *Index) HasMarks() bool { return x.marked.Load() > 0 }
 
-// MarksOn returns the marks on a digest. The caller must not change them.
+// MarksOn returns the marks that flag an artifact digest as bad. The caller must not
+// modify them.
 func (x *Index) MarksOn(digest string) []record.Mark {
 	x.mu.RLock()
 	defer x.mu.RUnlock()

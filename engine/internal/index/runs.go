@@ -51,7 +51,7 @@ type runs struct {
 	chunks      [][]row
 	n           uint32
 	byID        *compact.Table
-	order       []uint32 // rows by start, oldest first, unless unsorted
+	order       []uint32 // row indexes by start time, oldest first; out of order while unsorted is set
 	unsorted    bool
 	waiting     int
 	undelivered int

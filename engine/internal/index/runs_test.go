@@ -155,7 +155,7 @@ func TestMemoryPerRun(t *testing.T) {
 		before := heapBytes()
 		x := index.New()
 		for i := range n {
-			at := (i * 7919) % n // shuffled
+			at := (i * 7919) % n // visit the runs in shuffled order
 			x.Observe(partition.Entry{Aggregate: record.Run, ID: record.Derive(at), V: 3, Summary: summary(at, status)})
 		}
 		x.List(events.ListRuns{}, allowAll)

@@ -155,7 +155,7 @@ type router struct {
 type waitingEvent struct {
 	position
 	before position // position of the previous event
-	vp     int      // the partition that it belongs to
+	vp     int      // the partition that the event belongs to
 }
 
 func route(ctx context.Context, o Options) error {
@@ -201,7 +201,7 @@ func (t *router) handleEvent(ctx context.Context, m message) bool {
 	switch o := recordEvent(ctx, t.Options, m); o.status {
 	case statusCanceled:
 		return false
-	case statusDeferred: // the checkpoint stays before this event; later events continue
+	case statusDeferred: // keep the checkpoint before this event, but continue with later events
 		if len(t.waiting) == 0 {
 			t.triedAt = time.Now()
 			clear(t.logged)
@@ -303,7 +303,8 @@ func startPosition(ctx context.Context, o Options) (position, error) {
 	if o.Lost != nil {
 		o.Lost(pos.seq, last)
 	}
-	// Store the reset now: later the stream may have grown past the old checkpoint.
+	// Store the reset position now, because the stream may later grow past the old
+	// checkpoint and hide the loss.
 	if _, err := o.Marks.Put(ctx, checkpointKey, []byte("0")); err != nil {
 		return position{}, fmt.Errorf("store the event stream position: %w", err)
 	}
@@ -366,17 +367,17 @@ func loadCheckpoint(ctx context.Context, kv jetstream.KeyValue) (pos position, e
 // outcome is the result of trying to record an event.
 type outcome struct {
 	status int
-	vp     int           // the partition that it belongs to
+	vp     int           // the partition that the event belongs to
 	answer events.Answer // set for statusDeferred
 }
 
 const (
-	statusCanceled = iota // ctx was done first
+	statusCanceled = iota // ctx ended before the event was recorded
 	statusRecorded        // the event has a record
 	statusDeferred        // nothing can be recorded now, not even the failure reason
 )
 
-// message is a message of the stream.
+// message is an incoming event as read from the ingress stream.
 type message struct {
 	subject string
 	header  map[string][]string

@@ -176,7 +176,7 @@ func TestEventsAtReusedSequencesAreNotSkipped(t *testing.T) {
 	w.runForCalls(2, nil)
 	w.recreateStream()
 	w.publish(3, 4, 5)
-	if m := w.storedPosition(); m != 0 { // so they are not removed either
+	if m := w.storedPosition(); m != 0 { // the position must be 0, so that the unread events are not purged as already recorded
 		t.Errorf("before they are read, the mark stands at %d", m)
 	}
 	got, lost := w.runForCalls(3, nil)
@@ -242,7 +242,7 @@ func TestStoppedPartitionIsRetriedWithoutBlockingOthers(t *testing.T) {
 			t.Errorf("%s: the mark is %d, behind an event that has no record", name, w.storedPosition())
 		}
 		w.publish(4)
-		got, _ := w.runUntil(func(got []record.Input) bool { // after a restart
+		got, _ := w.runUntil(func(got []record.Input) bool { // run intake again, as after a restart
 			fourth := slices.IndexFunc(got, func(in record.Input) bool { return in.ID == id(4) })
 			return fourth >= 0 && got[len(got)-1].ID == id(2)
 		}, answers(4, false))

@@ -97,8 +97,8 @@ func (c *committer) add(records ...*record) {
 	}
 	for _, r := range records {
 		if r.err == nil && len(c.queue)-c.head+c.heldCount >= c.maxQueue {
-			// The record still goes through the queue, so that later records are not stored
-			// without it.
+			// The rejected record still goes through the queue, so that later records of its
+			// subject fail too instead of being stored without it.
 			r.err = fmt.Errorf("%s: %d records are already queued: %w", r.subject, c.maxQueue, ErrFull)
 			r.data, r.header = nil, nil
 		}
@@ -184,7 +184,8 @@ func (c *committer) nextGroup() (group []*record, id uint64, batch bool, failed 
 			continue
 		}
 		if r.err != nil {
-			// Fail it and its successors before handling any other record of its subject.
+			// Fail this record and its successors before handling any other record of its
+			// subject.
 			failed = append(failed, r)
 			c.inFlight++
 			break
@@ -196,7 +197,7 @@ func (c *committer) nextGroup() (group []*record, id uint64, batch bool, failed 
 	if len(group) > 0 {
 		c.activeGroups++
 	}
-	// Holding records back may have left too few for a batch.
+	// Holding records back may have left too few to send as a batch.
 	return group, id, batch && len(group) > 1, failed
 }
 
@@ -258,8 +259,8 @@ func (c *committer) sendBatch(s *activeGroup, group []*record) {
 		case !rejected, errors.Is(err, ErrUnknown), errors.Is(err, ErrFull):
 			c.finish(s, group, 0, err)
 		default:
-			// One record caused the rejection, and the response does not say which. Send them
-			// individually, in order.
+			// One record caused the rejection, but the response does not say which. Resend the
+			// records individually, in order.
 			c.sendSingle(s, group[0], group[1:])
 		}
 	})
@@ -361,8 +362,9 @@ func (c *committer) finish(s *activeGroup, records []*record, first uint64, err 
 	for _, r := range followers {
 		r.done(0, fmt.Errorf("%s: not sent because the previous record failed: %w", r.subject, err))
 	}
-	// Free the window only now, so that the records appended by the callbacks go out as
-	// one group, not as one for the first record and one for the rest.
+	// Release the in-flight slots only after the callbacks have run. The records that
+	// they append are then sent as one group, instead of the first alone and the rest
+	// later.
 	c.mu.Lock()
 	if c.lastErr = err; err == nil {
 		c.failingSince = time.Time{}

@@ -104,7 +104,7 @@ func closeJournal(t testing.TB, j journal.Journal) {
 	}
 }
 
-const generousTimeout = 30 * time.Second // so that a busy machine is not mistaken for a lost response
+const generousTimeout = 30 * time.Second // long enough that a busy machine is not mistaken for a lost response
 
 func (b *testServer) harness() journaltest.Harness {
 	return journaltest.Harness{

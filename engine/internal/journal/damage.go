@@ -33,7 +33,7 @@ func (r *reader) skipDamaged(ctx context.Context) error {
 		return nil
 	}
 	if readable, err := r.readable(ctx, next); err != nil || readable {
-		return err // the message is in transit
+		return err // if the message is readable, it is merely still in transit
 	}
 	if state, err := r.l.querySubjects(ctx, r.stream, r.filter(), 0); err != nil || len(state.Subjects) == 0 {
 		return err
@@ -269,7 +269,7 @@ func (l *Log) readMissed(ctx context.Context, stream string, filters []string, f
 	seen := map[string]bool{}
 	rereader := &reader{l: l, stream: stream, filters: filters, lastPerSubject: true, expected: expected, fn: func(e Entry) error {
 		seen[e.Subject] = true
-		return fn(e) // may be the message that was skipped earlier
+		return fn(e) // deliver every entry, since any of them may have been skipped by the first read
 	}}
 	if err := rereader.readLastPerSubject(ctx); err != nil {
 		return err

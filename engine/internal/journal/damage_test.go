@@ -93,7 +93,8 @@ func TestLastPerSubject_ReportsDamagedRecord(t *testing.T) {
 	}
 }
 
-// With no readable record in the partition, nothing signals the end of the read.
+// A read must end even if the partition's only record is damaged, so that no message
+// signals the end.
 func TestRead_OnlyRecordOfPartitionDamaged(t *testing.T) {
 	t.Parallel()
 	j := openDamaged(t, sampleRecords, "c-1")
@@ -115,7 +116,8 @@ func TestRead_OnlyRecordOfPartitionDamaged(t *testing.T) {
 	}
 }
 
-// A consumer stalls at a message that the server cannot read.
+// A read must end at a damaged last record, although the consumer stalls at a
+// message that the server cannot read.
 func TestRead_EndsAtDamagedLastRecord(t *testing.T) {
 	t.Parallel()
 	j := openDamaged(t, sampleRecords, "d-1")
@@ -160,7 +162,8 @@ func TestDamagedCheckpointIsReportedAndReplaced(t *testing.T) {
 	}
 }
 
-// A subject's last record may be in the middle of the stream.
+// Select must handle a damaged last record of a subject that is in the middle of the
+// stream.
 func TestSelect_DamagedLastRecordMidStream(t *testing.T) {
 	t.Parallel()
 	j := openDamaged(t, sampleRecords, "a-2")

@@ -72,7 +72,7 @@ func (l chanMutex) unlock() { <-l }
 // owns.
 type fences struct {
 	mu  sync.RWMutex
-	seq [events.Partitions]uint64 // 0: not the owner
+	seq [events.Partitions]uint64 // 0 if this journal does not own the partition
 }
 
 func (f *fences) get(vp int) uint64 {
@@ -372,9 +372,9 @@ func (l *Log) storeCheckpoints(ctx context.Context, records []*record) error {
 			l.ckptSeq[r.vp] = first + uint64(i)
 		case isStaleSequence(err) && len(records) == 1:
 			l.resyncCheckpoint(ctx, r.vp)
-		case isSequenceConflict(err): // the next attempt will resolve it
+		case isSequenceConflict(err): // another write is in flight; the next attempt resolves the conflict
 		case errors.Is(err, ErrUnknown):
-			delete(l.ckptSeq, r.vp) // reread it next time
+			delete(l.ckptSeq, r.vp) // the stored sequence is now unknown, so reread it next time
 		}
 	}
 	if err != nil && len(records) == 1 {

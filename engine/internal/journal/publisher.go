@@ -33,7 +33,7 @@ func NewPublisherOn(ctx context.Context, t Transport, stream string, opts Option
 	return p, nil
 }
 
-// Relay is the Publisher of a stream.
+// Relay implements Publisher for one JetStream stream.
 type Relay struct {
 	c     *committer
 	limit int

@@ -125,7 +125,7 @@ func (r *reader) consume(ctx context.Context) (progress bool, err error) {
 		n, bytes, err := r.deliverBatch(ctx, batch)
 		progress = progress || n > 0
 		if err != nil {
-			// Continuing would leave a gap.
+			// Discard the rest of the batch, because delivering it would leave a gap.
 			go drain(batch)
 			return progress, err
 		}
@@ -193,7 +193,7 @@ func (r *reader) deliver(msg jetstream.Msg) error {
 		return permanentError{fmt.Errorf("stream %s: the record at sequence %d differs from the one read earlier: %w", r.stream, e.Seq, ErrLost)}
 	}
 	if e.Seq < r.next {
-		return nil // from before this consumer
+		return nil // skip a record that an earlier consumer already delivered
 	}
 	if r.lastPerSubject {
 		r.deliveredSeqs = append(r.deliveredSeqs, e.Seq)
@@ -330,19 +330,19 @@ func (r *reader) readToEnd(ctx context.Context) error {
 // lagging replica must catch up before the read completes.
 func (r *reader) readLastPerSubject(ctx context.Context) error {
 	var end uint64
-	var endKnown bool // otherwise trust the consumer's count
+	var endKnown bool // if false, the read ends after the number of messages that the consumer listed
 	subjects := r.expected
 	r.onStart = func(ctx context.Context) (err error) {
 		r.expected = subjects
 		if r.barrier {
-			if end, err = r.l.writeBarrier(ctx); !errors.Is(err, ErrFull) { // a full log must stay readable
+			if end, err = r.l.writeBarrier(ctx); !errors.Is(err, ErrFull) { // if the log is too full for the probe, read it without one
 				endKnown = true
 				return err
 			}
 			err = nil
 		}
 		none := r.listed == 0
-		if endKnown = len(r.filters) <= maxFilterQueries; endKnown { // a query per filter is slow
+		if endKnown = len(r.filters) <= maxFilterQueries; endKnown { // each filter needs its own query, which is too slow for many filters
 			end, err = r.lastSeq(ctx)
 			none = end < max(r.next, 1)
 		}
@@ -357,7 +357,7 @@ func (r *reader) readLastPerSubject(ctx context.Context) error {
 			return err
 		}
 		if r.barrier && IsProbe(e) {
-			r.expected++ // it must not hide a missing record
+			r.expected++ // do not let the probe count in place of a missing record
 		}
 		if all := endKnown && e.Seq >= end || !endKnown && r.received >= r.listed; all && r.received >= r.expected {
 			return errStopReading

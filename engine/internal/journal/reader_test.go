@@ -75,7 +75,7 @@ func mustAppend(t *testing.T, l *journal.Log, id string, data []byte) {
 }
 
 // A subject that is written after the read starts, but before the server lists the
-// subjects, moves to the end of the list.
+// subjects, moves to the end of the list and must still be delivered.
 func TestLastPerSubject_SubjectWrittenAsReadStarts(t *testing.T) {
 	l, m := openHookedLog(t)
 	mustAppend(t, l, "a", []byte("1"))
@@ -91,8 +91,8 @@ func TestLastPerSubject_SubjectWrittenAsReadStarts(t *testing.T) {
 	}
 }
 
-// The fetch size grows with the backlog and shrinks for large records. The result must
-// be the same.
+// Records are delivered in order even though the fetch size grows with the backlog
+// and shrinks for large records.
 func TestRead_ManyAndLargeRecordsInOrder(t *testing.T) {
 	t.Parallel()
 	l, _ := openHookedLog(t)
@@ -134,7 +134,8 @@ func TestRead_ManyAndLargeRecordsInOrder(t *testing.T) {
 // The reader must deliver it anyway.
 func TestLastPerSubject_DeliversRecordSkippedByServer(t *testing.T) {
 	t.Parallel()
-	// A fetch with a byte limit below the record size has the same effect.
+	// Simulate the dropped record with a fetch whose byte limit is below the record's
+	// size.
 	skipRecord := func(c jetstream.Consumer) error {
 		b, err := c.FetchBytes(1, jetstream.FetchMaxWait(time.Second))
 		if err != nil {
@@ -156,7 +157,7 @@ func TestLastPerSubject_DeliversRecordSkippedByServer(t *testing.T) {
 			fetches := 0
 			m.fetch = func(c jetstream.Consumer, n int) (jetstream.MessageBatch, error) {
 				if fetches++; fetches <= at {
-					return c.Fetch(before) // fewer than requested
+					return c.Fetch(before) // fetch fewer messages than the reader requested
 				}
 				if fetches == at+1 {
 					if err := skipRecord(c); err != nil {

@@ -111,7 +111,7 @@ func (w *sender) send(records []*record, batch bool, done func(uint64, error)) {
 	w.mu.Unlock()
 
 	if err := w.publish(f, w.inbox+token); err != nil && w.takePending(token) != nil {
-		// The committing message was never sent, so nothing was stored.
+		// The last message, which commits the write, was never sent, so nothing was stored.
 		done(0, fmt.Errorf("stream %s: send: %w: %w", w.stream, err, ErrUnavailable))
 	}
 }
@@ -183,7 +183,7 @@ type pubAck struct {
 func (w *sender) handleAck(msg *nats.Msg) {
 	f := w.takePending(strings.TrimPrefix(msg.Subject, w.inbox))
 	if f == nil {
-		return // too late: the outcome was already reported as unknown
+		return // ignore a late acknowledgment; the outcome was already reported as unknown
 	}
 	if len(msg.Data) == 0 && msg.Header.Get("Status") == "503" {
 		f.done(0, fmt.Errorf("stream %s: no responders on %s: %w", w.stream, f.records[0].subject, ErrUnavailable))

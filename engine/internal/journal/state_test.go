@@ -5,8 +5,9 @@ import (
 	"testing"
 )
 
-// The server counts subjects before it lists some of them. When several engines started
-// together, the difference underflowed and they waited forever for about 2^64 records.
+// The server counts subjects before it lists some of them, so the list can be longer
+// than the count. This is a regression test: when several engines started together,
+// the difference underflowed and they waited forever for about 2^64 records.
 func TestRecordSubjects_DoesNotUnderflow(t *testing.T) {
 	owners := map[string]uint64{}
 	for vp := range 256 {

@@ -57,7 +57,8 @@ func (t *transport) Listen(fn nats.MsgHandler) (string, func(), error) {
 	if err := sub.SetPendingLimits(-1, -1); err != nil {
 		return "", nil, err
 	}
-	// It fails only when the connection is closed, which unsubscribes too.
+	// Unsubscribe fails only if the connection is closed, which also ends the
+	// subscription.
 	return inbox, func() { _ = sub.Unsubscribe() }, nil
 }
 

@@ -18,7 +18,7 @@ type Checkpoint struct {
 	Seq  uint64   `json:"seq"`            // all records up to this sequence have been dispatched
 	Last uint64   `json:"last,omitempty"` // sequence of the newest record known to be stored
 	Hash string   `json:"hash,omitempty"` // hash of that record
-	Skip []uint64 `json:"skip,omitempty"` // unreadable records that an administrator has confirmed
+	Skip []uint64 `json:"skip,omitempty"` // sequences of unreadable records whose loss an administrator has confirmed
 	Stop string   `json:"stop,omitempty"` // why the partition must stay stopped until a new epoch, such as a restore
 }
 

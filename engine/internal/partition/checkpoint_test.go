@@ -130,7 +130,7 @@ func TestReusedSequenceStopsPartition(t *testing.T) {
 			a.Do(t.Context(), record.Run, "r2", startInput("r2"))
 			b := g.handOver(a, "b")
 			m.LoseTail(1)
-			withoutCheckpoints(t, m, func() { // an engine without checkpoints continues in the meantime
+			withoutCheckpoints(t, m, func() { // an engine that sees no checkpoints writes new records after the loss
 				c := startOwnerWith(t, partition.Options{Journal: m.Open(), Catalogs: staticCatalogs{compile(t, definitions)}, Instance: "c", Beat: time.Second, BeatOut: time.Minute})
 				later(g, &node{Owner: c.Owner})
 				c.Close(t.Context())
@@ -220,7 +220,7 @@ func TestTake_InvalidRecordStopsPartition(t *testing.T) {
 			a.mustTake(t, allPartitions()...)
 			a.Do(t.Context(), record.Run, "r1", startInput("r1"))
 			appendModified(t, m, "r1", c.change)
-			b := g.addEngine("b") // a was killed, so its checkpoint may be stale
+			b := g.addEngine("b") // engine a never released its partitions, so its checkpoint may be stale
 			b.mustTake(t, allPartitions()...)
 			b.wantStopped(t, "r1", c.why)
 		})
@@ -246,8 +246,8 @@ func TestUnreadableCheckpointStopsPartition(t *testing.T) {
 	n.wantStopped(t, "r1", "cannot parse the checkpoint")
 }
 
-// Only a running owner can detect this: a record that it read is gone before any
-// checkpoint named it.
+// A partition stops if a record that its owner has read disappears before any
+// checkpoint refers to it. Only a running owner can detect this loss.
 func TestRecordOlderThanCachedStopsPartition(t *testing.T) {
 	m := memory.New()
 	g := newEngineGroup(t, m)
@@ -281,7 +281,7 @@ func TestRestoredPartitionIsStoppedUntilNewEpoch(t *testing.T) {
 	}
 	b.mustTake(t, allPartitions()...)
 	b.wantStopped(t, "r1", "restored from a backup")
-	meanwhile := func(partition.Epoch) error { // it stays stopped until the epoch has started
+	meanwhile := func(partition.Epoch) error { // the partition must stay stopped until the new epoch has started
 		if b.Stopped()[vp] == nil {
 			t.Error("it is not said to be stopped any more, and does not go on yet")
 		}

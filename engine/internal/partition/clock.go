@@ -38,7 +38,7 @@ type clock struct {
 	mu            sync.Mutex
 	anchor        time.Duration // monotonic reading at which base was set
 	base          int64         // logical time at the anchor
-	slept         time.Duration // asleep at the anchor
+	slept         time.Duration // value of asleep at the anchor
 	ahead         int64         // accepted offset of logical time ahead of the wall clock
 	last          int64
 	date          int64         // trusted wall-clock time
@@ -108,7 +108,7 @@ func (c *clock) read() int64 {
 	}
 	c.date = now - c.ahead
 	c.latest = c.date
-	if c.held != "" && !c.server { // either clock may be right; the earlier one never opens a window too soon
+	if c.held != "" && !c.server { // either clock may be right; using the earlier one never opens a deployment window too soon
 		c.date, c.latest = min(c.date, wall-c.ahead), max(c.date, wall-c.ahead)
 	}
 	c.last = max(c.last, now)
@@ -149,7 +149,7 @@ func (c *clock) follow(mono time.Duration, wall int64, why string) int64 {
 	return wall
 }
 
-// hold stops timers.
+// hold pauses timers after the wall clock has jumped.
 func (c *clock) hold(mono, drift time.Duration) {
 	slept := c.asleep() - c.slept
 	c.since, c.stepSize = mono, drift
@@ -211,7 +211,9 @@ func (p *partition) now() int64 { return max(p.o.clock.now()+p.lead.Load(), p.fl
 // holds reports whether the partition's timers are paused.
 func (p *partition) holds() bool { return p.o.clock.holds() || p.ahead() > maxDrift }
 
-// accept resumes time from the partition's newest record.
+// accept unfreezes a partition whose records are ahead of this engine's clock, after
+// an administrator has accepted that clock. The partition's logical time then
+// continues from the time of its newest record.
 func (p *partition) accept() {
 	if by := p.ahead(); by > 0 {
 		p.lead.Add(by.Milliseconds())

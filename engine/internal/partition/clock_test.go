@@ -164,7 +164,7 @@ func TestClock_SkewFromServerIsNotTrusted(t *testing.T) {
 // Calendars use the wall clock even when logical time stays ahead of it.
 func TestClock_WallTimeMovesBackAfterCorrection(t *testing.T) {
 	x := newFakeClocks()
-	x.stepWall(480 * time.Hour) // wrong before NTP syncs, and undetected
+	x.stepWall(480 * time.Hour) // the wall clock is wrong until NTP syncs, and the error goes undetected
 	c := newClock(x.options(), x.recordNotice)
 	c.now()
 	x.stepWall(-480 * time.Hour)
@@ -176,7 +176,7 @@ func TestClock_WallTimeMovesBackAfterCorrection(t *testing.T) {
 	if got, logical := c.wallTime(), c.now(); got != x.wall.UnixMilli() || logical-got != (480*time.Hour).Milliseconds() {
 		t.Errorf("after it was accepted: %v on the wall, %v ahead", time.UnixMilli(got).UTC(), time.Duration(logical-got)*time.Millisecond)
 	}
-	x.stepWall(2 * time.Hour) // a forward jump does not open a window either
+	x.stepWall(2 * time.Hour) // a forward jump must not open a deployment window either
 	if got := c.wallTime(); got != x.wall.Add(-2*time.Hour).UnixMilli() {
 		t.Errorf("after a step ahead: %v", time.UnixMilli(got).UTC())
 	}
@@ -201,7 +201,7 @@ func TestClock_HoldsTimersForOneMinuteAfterSuspend(t *testing.T) {
 	if got := elapsedSince(c, begin); got != 9*time.Hour+time.Minute || c.reason() != "" {
 		t.Errorf("after it: %v, %q", got, c.reason())
 	}
-	// An earlier suspend does not explain a later step.
+	// A later wall clock step must not be attributed to the earlier suspend.
 	x.stepWall(8 * time.Hour)
 	c.now()
 	x.advance(time.Hour)

@@ -18,7 +18,7 @@ type deadlines struct {
 	ids    compact.IDs
 	slots  []due
 	free   []uint32 // slots without a deadline
-	heap   []uint32 // slots, so that none is due before its parent at (i-1)/2
+	heap   []uint32 // slot indexes, as a binary min-heap ordered by deadline
 	where  *compact.Table
 	alarm  int64         // when wait will next wake up
 	change chan struct{} // signals an earlier deadline
@@ -26,7 +26,7 @@ type deadlines struct {
 
 type due struct {
 	at        int64
-	heapIndex uint32 // in heap
+	heapIndex uint32 // position of this slot in heap
 	id        compact.ID
 }
 

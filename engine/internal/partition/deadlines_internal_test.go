@@ -68,7 +68,8 @@ func TestDeadlines_EarliestFirst(t *testing.T) {
 	})
 }
 
-// Sets an earlier deadline while wait is sleeping until one an hour ahead.
+// Setting an earlier deadline wakes wait while it sleeps until a deadline an hour
+// away.
 func TestDeadlines_EarlierDeadlineWakesWait(t *testing.T) {
 	c := newClock(newFakeClocks().realTimeOptions(), func(string) {})
 	d := newDeadlines()

@@ -16,8 +16,9 @@ import (
 	"github.com/penstock-cd/penstock/events/wire"
 )
 
-// decide runs a command through the core and appends the resulting record. It reports
-// whether an append is in flight; if not, the job has received its response.
+// decide runs a command through the aggregate's state machine and appends the
+// resulting record. It reports whether an append is in flight; if not, the job has
+// received its response.
 func (p *partition) decide(k key, q *queue, j *job) (waits bool) {
 	r, next, answer, err := p.step(k, q, j.in)
 	if poison := new(panicError); errors.As(err, &poison) && j.in.Kind == record.InEvent && j.in.Bad == "" {
@@ -85,8 +86,9 @@ type panicError struct{ what string }
 
 func (e *panicError) Error() string { return e.what }
 
-// step calls the core. r is nil if there is nothing to store. A panic becomes an
-// error, so that one bad command does not affect others.
+// step applies an input to the aggregate's state machine. r is nil if there is
+// nothing to store. A panic becomes an error, so that one bad command does not
+// affect others.
 func (p *partition) step(k key, q *queue, in record.Input) (r *record.Record, next any, answer events.Answer, err error) {
 	defer func() {
 		if x := recover(); x != nil {
@@ -213,8 +215,8 @@ func (o *Owner) liveDeployments(d run.Definitions) map[string]*record.Deployment
 	return found
 }
 
-// addVersions adds to the input of a run the live versions that it may read, and
-// the marks on what it could deploy.
+// addVersions adds to a run's input the live versions that the run may read, and the
+// marks that flag any artifacts it could deploy as bad.
 func (o *Owner) addVersions(d run.Definitions, prev *run.State, in *record.Input) {
 	in.Deployed, in.Marks = nil, nil
 	for _, name := range run.UnreadEnvironments(d, prev) {
@@ -265,7 +267,7 @@ func (o *Owner) definitions(prev *run.State, in record.Input) (run.Definitions, 
 		}
 	} else if in.Start != nil {
 		name = in.Start.Workflow
-		if pin := in.Start.Catalog; pin != "" && pin != now.Digest { // a child run has its parent's definitions
+		if pin := in.Start.Catalog; pin != "" && pin != now.Digest { // a child run uses the same definitions as its parent
 			var err error
 			if pinned, err = o.o.Catalogs.ByDigest(pin); err != nil {
 				return run.Definitions{}, fmt.Errorf("load the definitions for the new run: %w", err)

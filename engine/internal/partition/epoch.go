@@ -15,7 +15,7 @@ type Epoch struct {
 	Partition  int
 	Stopped    string       // why the partition was stopped
 	Known      Checkpoint   // its last checkpoint
-	Newest     Mark         // the newest surviving record, after which it continues
+	Newest     Mark         // the newest surviving record, after which the partition continues
 	Unreadable []Unreadable // aggregates that cannot be recovered
 }
 
@@ -47,7 +47,7 @@ func (o *Owner) NewEpoch(ctx context.Context, vp int, confirm func(Epoch) error)
 		o.o.Log.Warn("could not release a stopped partition cleanly", "partition", vp, "error", err)
 	}
 	err := o.takeWithEpoch(ctx, vp, &Epoch{Partition: vp, Stopped: why.Error()}, confirm)
-	if err != nil { // taking it again stops it with the current reason
+	if err != nil { // retake the partition normally, so that it is stopped again with the current reason
 		return errors.Join(err, o.Take(ctx, []int{vp}))
 	}
 	return nil
@@ -89,7 +89,7 @@ func (t *takeover) confirmEpoch() error {
 	if err := t.bad[vp]; isNewerFormat(err) {
 		return fmt.Errorf("partition %d has not lost any records: %w", vp, err)
 	}
-	delete(t.bad, vp) // its checkpoint is replaced
+	delete(t.bad, vp) // forget the stop reason, because the new epoch replaces the partition's checkpoint
 	t.epoch.Known, t.epoch.Newest = t.ckpts[vp], t.mark(vp)
 	return t.confirm(*t.epoch)
 }

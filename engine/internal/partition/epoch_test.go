@@ -67,7 +67,7 @@ func TestNewEpoch_ConfirmedGapIsNotReportedAgain(t *testing.T) {
 	if err := b.NewEpoch(t.Context(), events.Partition(record.Run, "r1"), func(partition.Epoch) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	c := g.addEngine("c") // b is killed
+	c := g.addEngine("c") // engine c takes over without a release, as if engine b had been killed
 	c.mustTake(t, allPartitions()...)
 	if x := c.Do(t.Context(), record.Run, "r1", cancelInput()); x.Status != events.StatusApplied || x.Record != 10 {
 		t.Errorf("the run goes on: %+v; stopped: %v", x, c.Stopped())

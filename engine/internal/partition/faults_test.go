@@ -123,7 +123,7 @@ func TestLostAckDoesNotAffectOtherRuns(t *testing.T) {
 		if !once.CompareAndSwap(false, true) {
 			return
 		}
-		w.Disown(vps) // Own does this first, so the fence rejects the other run's record
+		w.Disown(vps) // Own also clears the fences first, so the other run's record is rejected
 		go func() { other <- f.startRun(t, idInSamePartition("r1"), "job") }()
 		close(appended)
 	}
@@ -303,7 +303,7 @@ spec: {runs: once, outputs: {n: int}}
 		}
 		return memory.None
 	})
-	<-hit // the start timeout fired but was not stored
+	<-hit // wait until the start timeout has fired and its record has failed to be stored
 	full.Store(false)
 	f.startAttempt(t, task, "A")
 	stop := make(chan struct{})
@@ -330,7 +330,8 @@ func TestFutureRecordsHoldTimersUntilClockIsAccepted(t *testing.T) {
 	ahead := startOwnerOn(t, m.Open(), cat, func() time.Time { return time.Now().Add(2 * time.Hour) })
 	ahead.startRun(t, "r0", "job")
 	again := startOwnerOn(t, m.Open(), cat, nil)
-	// The records of one partition are ahead of the clock; the others' timers fire.
+	// Only one partition has records ahead of the clock. Timers in the other partitions
+	// must still fire.
 	near, far := "s1", ""
 	for i := 0; far == "" || events.Partition(record.Run, near) == events.Partition(record.Run, "r0"); i++ {
 		if id := fmt.Sprintf("s%d", i); events.Partition(record.Run, id) == events.Partition(record.Run, "r0") {

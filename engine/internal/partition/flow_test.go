@@ -235,7 +235,7 @@ func TestScheduleFiresWhenDue(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()
 	minute := begin.Truncate(time.Minute).Add(time.Minute)
-	ahead := minute.Add(-time.Second).Sub(begin) // one second is left of the minute
+	ahead := minute.Add(-time.Second).Sub(begin) // shift the clock to one second before the next minute
 	wall := func() time.Time { return time.Now().Add(ahead) }
 	f := startWithFlowDefinitions(t, memory.New(), "e", wall)
 	if a := f.Do(t.Context(), record.Schedule, "minutely/0", record.Input{ID: "set", Kind: record.InScheduleSet, By: "engine"}); a.Status != events.StatusApplied {
@@ -306,7 +306,7 @@ func TestEmittedEventIsDeliveredOnceAfterCrash(t *testing.T) {
 				return sends(&second)(ctx, agg, id, in)
 			}})
 		close(ready)
-		second.waitForOutcome(t, "r1", events.Succeeded) // it was already waiting when the reply arrived
+		second.waitForOutcome(t, "r1", events.Succeeded) // succeeds only if the run was already waiting when the reply event arrived
 		e := second.emittedEvent(t, "r1", "tell")
 		if len(e.Runs) != 1 || e.Cause.Source != "/penstock/workflow/teller/r1" {
 			t.Fatalf("%+v", e)

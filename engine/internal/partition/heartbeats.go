@@ -16,9 +16,9 @@ type beats struct {
 type beat struct {
 	run, task, worker string
 	limit             time.Duration
-	seen              time.Time // with its monotonic reading
+	seen              time.Time // time of the last heartbeat, including the monotonic clock reading
 	line              string
-	reporting         bool // its loss is being recorded
+	reporting         bool // whether the loss of the attempt is being recorded
 }
 
 func newBeats() *beats { return &beats{runs: map[string]map[string]*beat{}, task: map[string]*beat{}} }

@@ -28,7 +28,7 @@ func (p *partition) load(k key, q *queue) error {
 	case errors.Is(err, journal.ErrNotFound):
 		return p.stopForCorruption(k, fmt.Errorf("no record found, but version %d was read earlier", q.v))
 	case err != nil:
-		if why := p.stopReason(); why != nil { // the read was canceled
+		if why := p.stopReason(); why != nil { // stopping the partition canceled the read, so report the stop reason
 			return why
 		}
 		return fmt.Errorf("temporarily unable to read the record: %w", err)

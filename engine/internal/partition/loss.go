@@ -45,7 +45,7 @@ func (o *Owner) checkForLostRecords() error {
 		}
 		e, err := o.o.Journal.At(p.ctx, m.Seq)
 		switch {
-		case err == nil && record.Hash(e.Data) == m.Hash, errors.Is(err, journal.ErrNotFound): // it may have been removed
+		case err == nil && record.Hash(e.Data) == m.Hash, errors.Is(err, journal.ErrNotFound): // a record that is not found may have been purged, which is not a loss
 		case err == nil, errors.Is(err, journal.ErrLost):
 			p.stop(fmt.Errorf("the record at sequence %d is no longer in the store: the newest records were lost", m.Seq))
 		case p.ctx.Err() == nil: // otherwise the partition is no longer ours

@@ -16,11 +16,11 @@ import (
 // Options configure an Owner. Everything below Log may be nil.
 type Options struct {
 	Journal  journal.Journal
-	Tasks    journal.Publisher  // to events.StreamTasks
-	Out      journal.Publisher  // to events.StreamOut
+	Tasks    journal.Publisher  // publishes to events.StreamTasks
+	Out      journal.Publisher  // publishes to events.StreamOut
 	Key      ed25519.PrivateKey // signs tasks
 	Catalogs Catalogs
-	Instance string // name of this engine, in its records
+	Instance string // name of this engine, as written in its records
 	URL      string // public URL of the server; may be empty
 	Beat     time.Duration
 	BeatOut  time.Duration
@@ -59,7 +59,8 @@ type Catalogs interface {
 	ByDigest(digest string) (*workflows.Catalog, error)
 }
 
-// Index knows all runs and environments, those of other engines included.
+// Index tracks the state of all runs and environments, including those owned by
+// other engines.
 type Index interface {
 	// Observe is called with each state when it is stored, or read during a takeover. It
 	// must not block or modify the state.

@@ -25,9 +25,9 @@ type outbox struct {
 	open atomic.Bool // whether this engine publishes the partition's messages
 
 	mu             sync.Mutex
-	oldest, newest *entry        // by age
+	oldest, newest *entry        // ends of the list of entries, which is ordered by age
 	stored         Mark          // newest record known to be stored
-	ckpt           Checkpoint    // as last stored; its sequences only increase
+	ckpt           Checkpoint    // the last stored checkpoint; its sequences only increase
 	replace        bool          // overwrite the stored checkpoint unconditionally
 	pinned         bool          // a record was abandoned with an unknown outcome
 	limit          uint64        // highest allowed position while pinned
@@ -94,8 +94,9 @@ func (e *entry) drop() {
 	e.p.o.pub.appendFinished()
 }
 
-// abandon removes the entry of a record whose outcome this owner will never learn. The
-// position stays below it, so that the next owner finds out.
+// abandon removes the entry of a record whose outcome this owner will never learn.
+// The dispatch position stays below the record, so that the next owner dispatches it
+// if it was stored.
 func (e *entry) abandon() {
 	b := &e.p.out
 	b.mu.Lock()
@@ -212,7 +213,7 @@ func (o *Owner) flushAndCheckpoint(ctx context.Context, parts []*partition) (err
 			break // the next owner publishes the rest
 		}
 	}
-	if err != nil { // save the progress anyway
+	if err != nil { // waiting was cut short, but still store the checkpoints
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 		defer cancel()
 		ctx = last

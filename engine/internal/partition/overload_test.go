@@ -19,7 +19,7 @@ func TestCommandBurstAfterTakeoverIsServed(t *testing.T) {
 	a.mustTake(t, allPartitions()...)
 	const callers = 5000
 	var wg sync.WaitGroup
-	wg.Go(func() { // a has died without releasing its partitions
+	wg.Go(func() { // engine b takes over as if engine a had died without releasing its partitions
 		if err := b.Take(t.Context(), allPartitions()); err != nil {
 			t.Error(err)
 		}
@@ -70,7 +70,7 @@ func TestFullQueueReturnsBusyAndOtherRunsContinue(t *testing.T) {
 			}
 		})
 	}
-	<-crowded // one is in flight and a thousand are queued
+	<-crowded // wait until one command is in flight and a thousand are queued
 	if x := f.startRun(t, "quick", "job"); x.Status != events.StatusApplied {
 		t.Errorf("another run: %+v", x)
 	}

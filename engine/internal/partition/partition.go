@@ -21,12 +21,12 @@ type partition struct {
 	o           *Owner
 	vp          int
 	out         outbox
-	due         *deadlines // by logical time
-	calendarDue *deadlines // by wall-clock time: environments and schedules
+	due         *deadlines // deadlines in logical time
+	calendarDue *deadlines // deadlines in wall-clock time, for environments and schedules
 	beats       *beats
-	floor       int64         // logical time of the newest record when it was taken
-	lead        atomic.Int64  // accepted offset by which it is ahead of the clock
-	resolving   chan struct{} // semaphore: two concurrent resolutions would invalidate each other
+	floor       int64         // logical time of the newest record when the partition was acquired
+	lead        atomic.Int64  // accepted offset by which the partition's time is ahead of the engine's clock
+	resolving   chan struct{} // semaphore for resolving unknown append outcomes; concurrent attempts would invalidate each other
 
 	ctx        context.Context // ends when the partition is dropped
 	cancel     context.CancelFunc
@@ -34,15 +34,15 @@ type partition struct {
 	deactivate context.CancelFunc
 
 	mu      sync.Mutex
-	skip    []uint64 // unreadable records that an administrator has confirmed
+	skip    []uint64 // sequences of unreadable records whose loss an administrator has confirmed
 	queues  map[key]*queue
 	sending map[string]bool       // IDs of in-flight messages to other aggregates
 	queued  map[string][]run.Wait // tasks that wait for a worker, by run
 	closing error                 // why new commands are rejected; queued ones still run
 	stopErr error                 // why all commands are rejected: stopped, or no longer owned
 	working sync.WaitGroup
-	sends   sync.WaitGroup // timers and messages
-	idle    chan struct{}  // closed when it is closed and no queue runs
+	sends   sync.WaitGroup // tracks the goroutines that fire timers and send messages
+	idle    chan struct{}  // closed once the partition is closing and no queue is running
 }
 
 func (o *Owner) newPartition(vp int) *partition {

@@ -103,8 +103,8 @@ func TestOversizedCommandIsRejectedAndRunContinues(t *testing.T) {
 func TestLongHistoryDoesNotBlockOtherRuns(t *testing.T) {
 	t.Parallel()
 	const long = 10_000
-	// User commands are kept for as long as they may be retried. Here that window passes
-	// instantly.
+	// A run remembers user commands for as long as they may be retried. Speed up the
+	// clock so that this period passes instantly.
 	begun, passed := time.Now(), new(atomic.Int64)
 	f := startOwnerWith(t, partition.Options{Journal: memory.New().Open(), Catalogs: staticCatalogs{compile(t, definitions)}, Instance: "e1",
 		Clock: partition.Clock{Wall: func() time.Time { return begun.Add(time.Duration(passed.Load()) * 20 * time.Second) }}})

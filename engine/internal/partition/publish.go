@@ -25,7 +25,7 @@ type publisher struct {
 	o         *Options
 	ready     readyQueue
 	publishMu sync.Mutex   // held while publishing, to preserve order
-	inFlight  atomic.Int64 // appends that may be in flight
+	inFlight  atomic.Int64 // number of appends that may be in flight
 	retryLog  retryLogger
 
 	mu    sync.Mutex
@@ -127,7 +127,7 @@ func (p *publisher) prebuild(e *entry, rec *record.Record) {
 	if len(rec.Tasks) == 0 || p.inFlight.Load() > 1 || !p.prepared(rec) {
 		return
 	}
-	runtime.Gosched() // the record is sent first
+	runtime.Gosched() // yield so that the record is sent to the journal first
 	whole := true
 	none := func() { whole = false }
 	m := &prebuiltMessages{p.tasksOf(rec, e.p.vp, none), p.eventsOf(rec, none)}
@@ -151,7 +151,7 @@ func (o *outgoing) add(e *entry, msgs ...journal.Message) {
 
 // publish sends the tasks of a batch first, then the events, which are less urgent.
 func (p *publisher) publish(group []*entry) {
-	group = slices.DeleteFunc(group, func(e *entry) bool { return !e.p.out.open.Load() }) // the new owner publishes these
+	group = slices.DeleteFunc(group, func(e *entry) bool { return !e.p.out.open.Load() }) // skip partitions that are no longer owned; the new owner publishes their messages
 	var tasks, out outgoing
 	for _, e := range group {
 		e.unpublished = len(e.r.Tasks) + len(e.r.Events)
@@ -164,7 +164,7 @@ func (p *publisher) publish(group []*entry) {
 	p.sign(tasks.msgs)
 	p.send(p.o.Tasks, tasks)
 	if len(group) == 1 {
-		runtime.Gosched() // the task is sent before the events are made
+		runtime.Gosched() // yield so that the task is sent before the events are built
 	}
 	for _, e := range group {
 		for _, ev := range e.r.Events {
@@ -191,7 +191,7 @@ func (p *publisher) tasksOf(rec *record.Record, vp int, none func()) (msgs []jou
 	for i, task := range rec.Tasks {
 		p.ensureConsumer(task.Pool, task.Kind)
 		if traces != nil {
-			task = new(*task) // the record stays as it is stored
+			task = new(*task) // copy the task, so that the stored record is not modified
 			task.Trace = traces[i]
 		}
 		body, err := task.AppendJSON(make([]byte, 0, 512))
@@ -278,7 +278,7 @@ type resend struct {
 	to   journal.Publisher
 	m    journal.Message
 	e    *entry
-	i    int // index in its batch
+	i    int // index of the message in its batch
 	wait time.Duration
 }
 

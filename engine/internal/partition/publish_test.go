@@ -141,7 +141,7 @@ func TestPrebuiltMessagesArePublishedOnlyIfStored(t *testing.T) {
 	m := memory.New()
 	r := newPublishFixture(t, m)
 	r.start()
-	r.storeRecord(newTestRecord("first", 1), false) // prepares the pool and kind
+	r.storeRecord(newTestRecord("first", 1), false) // the first record makes the publisher prepare the pool and task kind
 	eventually(t, "the first is published", func() bool { tasks := m.Published(events.StreamTasks); return len(tasks) == 1 })
 	for i, stored := range []bool{false, true, false, true} {
 		rec := newTestRecord(fmt.Sprint("r", i), 1)
@@ -177,10 +177,10 @@ func TestUnpublishedRecordsArePublishedAfterRestart(t *testing.T) {
 		r := newPublishFixture(t, m)
 		r.start()
 		r.storeRecord(newTestRecord("a", 1), false)
-		r.storeRecord(newTestRecord("b", 1), true) // the engine dies between the record and the relay
+		r.storeRecord(newTestRecord("b", 1), true) // simulate a crash after the record is stored but before its messages are published
 		r.storeRecord(newTestRecord("c", 1), false)
 		eventually(t, "a and c are published", func() bool { out := m.Published(events.StreamOut); return len(out) == 2 })
-		r.close() // stores a checkpoint, which must stay below b
+		r.close() // stores a checkpoint, which must stay before run b's unpublished record
 
 		again := newPublishFixture(t, m)
 		again.start()
@@ -242,7 +242,7 @@ func TestPendingMessagesArePublishedBeforeCheckpointIsReplaced(t *testing.T) {
 		r.storeRecord(newTestRecord("a", 2), false)
 		r.close()
 		m.Inject(nil)
-		m.LoseTail(1) // simulates expiry
+		m.LoseTail(1) // simulate the expiry of the newest record
 
 		again := newPublishFixture(t, m)
 		again.o.Audit = fakeAudit{r.lastHashes["a"]}

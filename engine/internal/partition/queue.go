@@ -46,12 +46,12 @@ type queue struct {
 	used      time.Time
 	cacheElem *list.Element // position in the list of idle queues; owned by resident
 
-	subject string // of its records
+	subject string // NATS subject of the aggregate's records
 	loaded  bool
 	state   any // *run.State, *env.Environment, *env.Event, *env.Key, *env.Schedule; nil when there is none
 	v       int64
 	head    string // hash of the last record
-	size    int    // of the last record, in bytes
+	size    int    // size of the last record, in bytes
 }
 
 // submit queues a job, and runs it in the caller's goroutine if that would not block.
@@ -163,8 +163,8 @@ func (p *partition) parkIfEmptyLocked(k key, q *queue) bool {
 	return true
 }
 
-// idle reports whether nothing more is expected of an aggregate, so that its
-// state need not be kept.
+// idle reports whether an aggregate has no pending work, so that its state need not
+// stay in memory.
 func idle(state any) bool {
 	switch s := state.(type) {
 	case *run.State:

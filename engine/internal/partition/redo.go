@@ -16,8 +16,8 @@ import (
 type redo struct {
 	t       *takeover
 	from    uint64          // first sequence to read; 0 if there is nothing to read
-	newest  map[int]uint64  // last record of each partition that is to be read
-	known   map[uint64]int  // partition by the sequence that its checkpoint knows
+	newest  map[int]uint64  // sequence of the last record of each partition that must be read
+	known   map[uint64]int  // maps the newest sequence in each checkpoint to its partition
 	chains  map[string]link // last record that was read, by subject
 	pending []*entry        // entries to dispatch, in order
 }
@@ -132,7 +132,7 @@ func (r *redo) queueRecord(p *partition, e journal.Entry) error {
 		return nil
 	}
 	if r.t.o.o.Traces == nil {
-		rec.State = nil // large, and not needed
+		rec.State = nil // drop the state, which is large and not needed for publishing
 	}
 	x := p.out.add(p, e.Seq-1)
 	x.r = rec

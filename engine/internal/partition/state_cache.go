@@ -23,7 +23,7 @@ type resident struct {
 
 	mu    sync.Mutex
 	order *list.List    // of *idleQueue; each queue points to its element
-	held  int64         // total bytes in order
+	held  int64         // total size in bytes of the entries in order
 	over  chan struct{} // signaled when a limit is exceeded
 }
 

@@ -85,9 +85,9 @@ type takeover struct {
 	vps     []int
 	parts   map[int]*partition
 	ckpts   map[int]Checkpoint
-	newest  map[int]journal.Entry // last record of each
-	bad     map[int]error         // why it has to be stopped
-	outbox  map[int]map[key]any   // states with messages that wait for an answer
+	newest  map[int]journal.Entry // last record of each partition
+	bad     map[int]error         // why each damaged partition must be stopped
+	outbox  map[int]map[key]any   // by partition, the states that have messages awaiting a response
 	epoch   *Epoch                // set if a loss was confirmed; the existing records are accepted
 	confirm func(Epoch) error     // records the epoch
 }
@@ -143,7 +143,7 @@ func (t *takeover) abort() {
 }
 
 func (t *takeover) take(ctx context.Context) error {
-	t.o.watching.Do(t.o.startBackground) // redo may wait for what it has published
+	t.o.watching.Do(t.o.startBackground) // start these first, because redo may wait for its messages to be published
 	if err := t.o.o.Journal.Own(ctx, t.vps, t.o.token); err != nil {
 		return fmt.Errorf("take over partitions: %w", err)
 	}
@@ -282,10 +282,10 @@ func (t *takeover) expiredTails(ctx context.Context) map[int]bool {
 	return removed
 }
 
-// mark is the newest record of a partition.
+// mark returns the sequence and hash of a partition's newest record.
 func (t *takeover) mark(vp int) Mark {
 	e, ok := t.newest[vp]
-	if !ok || e.Damaged { // the hash is unknown
+	if !ok || e.Damaged { // a missing or damaged record has no known hash
 		return Mark{Seq: e.Seq}
 	}
 	return Mark{e.Seq, record.Hash(e.Data)}
@@ -294,7 +294,7 @@ func (t *takeover) mark(vp int) Mark {
 // activate marks the partitions as held and starts serving their commands.
 func (t *takeover) activate() {
 	o := t.o
-	stopped := map[string][]int{} // by reason, which is the same for all that were restored
+	stopped := map[string][]int{} // group partitions by stop reason, so that all restored partitions are reported once
 	for _, vp := range t.vps {
 		if err := t.bad[vp]; err != nil && t.parts[vp].halt(err) {
 			stopped[err.Error()] = append(stopped[err.Error()], vp)

@@ -279,13 +279,13 @@ func TestCompetingEnginesKeepJournalConsistent(t *testing.T) {
 				vp := rnd.IntN(events.Partitions - 16)
 				vps := partitionRange(vp, vp+1+rnd.IntN(16))
 				if rnd.IntN(3) == 0 {
-					n.Release(t.Context(), vps) // another engine may own the checkpoint by now
+					n.Release(t.Context(), vps) // ignore the error: another engine may own the checkpoint by now
 				} else if err := n.Take(t.Context(), vps); err != nil && !strings.Contains(err.Error(), "already") {
 					t.Error(err)
 				}
 			}
 		})
-		wg.Go(func() { // the same engine, at the same time
+		wg.Go(func() { // use the same engine concurrently from a second goroutine
 			rnd := rand.New(rand.NewPCG(2, uint64(i)))
 			for range 60 {
 				vp := (i*89 + rnd.IntN(40)) % events.Partitions

@@ -103,7 +103,8 @@ func (p *partition) resolveFenced() error {
 	}
 	seq, err := p.ownerRecordSeq()
 	if err == nil {
-		// One of our own owner records, whose outcome was unknown, may have arrived late.
+		// If the stored owner record is not the current fence, an earlier owner record of
+		// ours whose outcome was unknown may have been stored late.
 		if fence, owned := p.o.o.Journal.Fence(p.vp); owned && fence == seq {
 			return errFenceCurrent
 		}

@@ -15,16 +15,16 @@ type write struct {
 	q      *queue
 	j      *job
 	r      *record.Record
-	next   any           // state after it
+	next   any           // the aggregate's state after the record
 	answer events.Answer // sent once the record is stored
 	sent   *entry
 
 	subject string
 	stored  []byte
 	hash    string
-	fence   uint64 // under which it was appended
-	v       int64  // version of the aggregate before it
-	head    string // hash of the record before it
+	fence   uint64 // the fence under which the record was appended
+	v       int64  // the aggregate's version before the record
+	head    string // hash of the previous record
 }
 
 // append starts appending a record. The callback runs in the journal's goroutine, in
@@ -89,7 +89,7 @@ var errDecideAgain = errors.New("decide again")
 // the record.
 func (p *partition) outcome(w *write, err error) (seq uint64, _ error) {
 	switch {
-	case errors.Is(err, journal.ErrUnknown): // even if the error is also ErrFenced
+	case errors.Is(err, journal.ErrUnknown): // an unknown outcome takes precedence, even if the error also matches ErrFenced
 		seq, err = p.resolveUnknown(w)
 	case errors.Is(err, journal.ErrFenced):
 		if err = p.resolveFenced(); errors.Is(err, errFenceCurrent) { // rejected under a valid fence, so check the store
@@ -114,7 +114,7 @@ func (w *write) shrinkInput(err error) bool {
 	}
 	switch in := &w.j.in; {
 	case w.k.agg == record.Run && in.Large == 0:
-		in.Large = 1 // the core omits what it can, and names what it rejects as over a limit
+		in.Large = 1 // make the state machine omit optional data and name any value that it rejects as too large
 		return true
 	case in.Attempt != nil && in.Attempt.Result != nil && in.Attempt.Result.Outputs != nil:
 		// Record a result that is too large as a failure.
@@ -126,7 +126,7 @@ func (w *write) shrinkInput(err error) bool {
 		in.Event, in.Bad = nil, fmt.Sprintf("the event and the inputs of the runs that it would start are too large to record: %v", err)
 		return true
 	case w.k.agg == record.Run && in.Large == 1 && mustAccept(in.Kind):
-		in.Large = 2 // the run ends without its large results
+		in.Large = 2 // make the run end without its large results
 		return true
 	}
 	return false

@@ -38,7 +38,7 @@ func (s *Service) listBroadPermissions(ctx context.Context) (*events.Access, err
 		for u, at := range uses {
 			thing := workflows.EnvironmentOf(u.resource)
 			if u.action == workflows.ActApply || u.action == workflows.ActEventSend {
-				thing, _ = cat.Thing(u.action, u.resource) // a resource of any kind
+				thing, _ = cat.Thing(u.action, u.resource) // these actions apply to other kinds of resources than environments
 			}
 			if roles := cat.RolesOf(u.by); slices.Contains(cat.Lines(roles, u.action), p) && !cat.Permits(roles, u.action, thing) {
 				w.Used = append(w.Used, fmt.Sprintf("%s by %s%s, last on %s", u.action, u.by, prefixIfSet(" on ", u.resource), at.Format(time.DateOnly)))

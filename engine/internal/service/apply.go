@@ -114,7 +114,7 @@ func (s *Service) afterApply(ctx context.Context, d Delivery, applied *events.Ap
 	if len(removed) > 0 {
 		h.Definitions = removed
 		if len(changed) > 0 {
-			h.Warnings = nil // already in the previous event
+			h.Warnings = nil // the event for the changed definitions already included the warnings
 		} else {
 			h.Warnings = weakenedControls(applied)
 		}

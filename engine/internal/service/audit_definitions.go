@@ -207,7 +207,7 @@ func (s *Service) showDefinition(ctx context.Context, who Principal, req events.
 		return nil, err
 	}
 	out.DefinitionText = page.Documents[0]
-	if out.Kind == "" { // it is no longer active
+	if out.Kind == "" { // the document is no longer active, so fill in its metadata from the audit log
 		out.Definition = events.Definition{Kind: req.Kind, Name: req.Name, Digest: v.Digest, Source: v.Source, Commit: v.Commit, Author: v.Author}
 		err = s.addFileFromCatalog(ctx, &out, catalogs[i])
 	}

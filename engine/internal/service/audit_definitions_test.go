@@ -22,7 +22,7 @@ func TestShowDefinition_PastVersions(t *testing.T) {
 		return applied.Definitions[i].Digest
 	}
 	old := people("1", "ana", "team")
-	time.Sleep(2 * time.Millisecond) // changes within one millisecond have the same time
+	time.Sleep(2 * time.Millisecond) // give each change a distinct millisecond timestamp
 	middle := time.Now().UTC()
 	other := people("2", "'ana, li'", "team")
 	people("3", "ana", "team") // back to the first version

@@ -18,7 +18,7 @@ import (
 
 // Limits on an evidence archive, which is built in memory.
 const (
-	maxExportedRuns        = 200      // a run and its descendants
+	maxExportedRuns        = 200      // maximum number of runs, counting the exported run and its descendants
 	maxExportedReportBytes = 64 << 20 // further reports are only listed by digest
 )
 
@@ -55,7 +55,7 @@ type exporter struct {
 	e                  evidence.Evidence
 	workflowsByCatalog map[string]map[string]bool // catalog digest → workflows whose runs used that catalog
 	notifiedChannels   map[string]bool
-	reports            map[string]bool // digests
+	reports            map[string]bool // digests of the reports to include
 }
 
 // collectRuns reads the records of a run and of its descendants.

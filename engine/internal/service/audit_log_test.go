@@ -14,7 +14,7 @@ func TestAuditLog_RecordsHoldsAndBackups(t *testing.T) {
 	a := newAuditFixture(t)
 	began := time.Now().UTC().Truncate(time.Millisecond)
 	a.asAdmin(events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "place", Reason: "stocktaking"}, nil)
-	a.asMarta(events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "place"}) // denied
+	a.asMarta(events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "place"}) // marta lacks permission, so this request is denied
 	a.asAdmin(events.VerbEnvUnhold, events.HoldEnvironment{ID: "u", Environment: "place"}, nil)
 	a.asAdmin(events.VerbBackup, nil, nil)
 	log := func(q events.ReadAudit) (lines []string) {
@@ -34,7 +34,7 @@ func TestAuditLog_RecordsHoldsAndBackups(t *testing.T) {
 		{events.ReadAudit{Kind: "hold"}, []string{"environment.hold admin applied"}},
 		{events.ReadAudit{Kind: "environment", By: "marta"}, []string{"environment.unhold marta denied"}},
 		{events.ReadAudit{Kind: "admin.backup"}, []string{"admin.backup admin applied"}},
-		{events.ReadAudit{Kind: "audit.log"}, []string{"audit.log admin applied"}}, // noted once, however often it is read
+		{events.ReadAudit{Kind: "audit.log"}, []string{"audit.log admin applied"}}, // reading the audit log repeatedly produces only one audit entry
 		{events.ReadAudit{To: began, Kind: "hold"}, nil},
 	} {
 		var got []string

@@ -76,7 +76,7 @@ func (r *reportBuilder) buildPage(ctx context.Context) (*events.Report, error) {
 				return err
 			}
 		}
-		if m.Open { // the rest of the batch follows
+		if m.Open { // wait for the rest of this message's batch
 			return nil
 		}
 		r.lastSeq = max(r.lastSeq, m.Pos)
@@ -96,7 +96,7 @@ func (r *reportBuilder) buildPage(ctx context.Context) (*events.Report, error) {
 		err = r.readLogTail(ctx, max(known, r.lastSeq))
 	}
 	for _, run := range r.openRuns {
-		if err == nil && r.firstSeq > 0 { // otherwise the range had only notes
+		if err == nil && r.firstSeq > 0 { // firstSeq is 0 if the range had only audit notes and no records
 			err = r.addRunChanges(ctx, run, later)
 		}
 	}
@@ -137,7 +137,7 @@ func (r *reportBuilder) addRecord(seq uint64, at time.Time, key string, data []b
 		run = &changes.Run{}
 		r.openRuns[id] = run
 	}
-	if seq > run.Last { // otherwise it was already read ahead
+	if seq > run.Last { // skip a record that was already read with the run's full history
 		if err := run.Add(seq, at, data); err != nil {
 			return err
 		}
@@ -172,7 +172,7 @@ func (r *reportBuilder) addRunChanges(ctx context.Context, run *changes.Run, lat
 		if run, err = r.loadFullRun(ctx, run.ID, run.Started); err != nil {
 			return err
 		}
-		if later { // avoid loading its records again
+		if later { // keep the full run, so that its records are not loaded again
 			r.openRuns[run.ID] = run
 		}
 	}
@@ -187,7 +187,7 @@ func (r *reportBuilder) addRunChanges(ctx context.Context, run *changes.Run, lat
 			continue
 		}
 		c := run.View(i, parents, r.s.o.Definitions)
-		if c.Commit == "" && c.Artifact != "" { // it was built by another run
+		if c.Commit == "" && c.Artifact != "" { // another run built the artifact, so look up its commit in the environment
 			if e := r.s.o.Index.Environment(c.Environment); e != nil {
 				source := e.SourceOf(c.Artifact)
 				c.Repository, c.Commit = source.Repository, source.Commit

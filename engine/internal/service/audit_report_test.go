@@ -97,7 +97,8 @@ func (a *auditFixture) newUser(name string) func(verb string, req any) events.An
 	}
 }
 
-// completeTask performs the task that a run is waiting for.
+// completeTask acts as a worker and finishes the run's queued task with the given
+// outputs.
 func (a *auditFixture) completeTask(run string, outputs map[string]any) {
 	a.Helper()
 	a.awaitWaitReason(run, "worker")
@@ -235,7 +236,7 @@ func TestAuditReport_PaginationGivesSameResult(t *testing.T) {
 		run := a.startRun(version, "release", map[string]any{"version": version})
 		a.completeTask(run, map[string]any{"passed": 7, "failed": 0, "skipped": 1, "coverage": 0.5, "failures": []string{}, "durationMs": 1})
 		a.approve(run, a.asMarta)
-		if runs = append(runs, run); len(runs) == 1 { // they get the lock in this order
+		if runs = append(runs, run); len(runs) == 1 { // wait for each run, so that the runs get the environment's lock in start order
 			a.awaitWaitReason(run, "worker")
 		} else {
 			a.awaitWaitReason(run, "lock")
@@ -245,15 +246,15 @@ func TestAuditReport_PaginationGivesSameResult(t *testing.T) {
 		a.completeTask(run, map[string]any{"exitCode": 0})
 		a.completeTask(run, deployOutputs([]string{"v1", "v2", "v3"}[i]))
 	}
-	a.completeTask(runs[1], map[string]any{"exitCode": 0}) // the others stay in state tidy
+	a.completeTask(runs[1], map[string]any{"exitCode": 0}) // finish only the second run; the other two stay in the state "tidy"
 	whole := a.readFullReport(events.ReadReport{Wait: 5000})
 	if len(whole) < 4 {
 		t.Fatalf("%+v", whole)
 	}
-	for _, asked := range []int{1, 2} { // a repeated request finds no cached runs
+	for _, asked := range []int{1, 2} { // also request each page twice, to check that a repeated request works without cached runs
 		var all []events.Change
 		parts := 0
-		for deadline := time.Now().Add(10 * time.Second); parts < 2 && time.Now().Before(deadline); { // each page gets one millisecond
+		for deadline := time.Now().Add(10 * time.Second); parts < 2 && time.Now().Before(deadline); { // retry until the 1 ms limit per request splits the report into several pages
 			all, parts = nil, 0
 			for q := (events.ReadReport{Wait: 1}); parts == 0 || q.After > 0; parts++ {
 				var part events.Report

@@ -35,11 +35,11 @@ func TestAuditLog_IsCompleteAndVerifies(t *testing.T) {
 			s.asAdmin(events.VerbCancel, events.CancelRun{ID: fmt.Sprint("c", i), Run: r.ID}, nil)
 		}
 	}
-	// A denied read is not audited.
+	// The audit log must not record a denied read request.
 	if a := s.request(martas, events.UserSubject("marta", events.VerbSessions), events.ListSessions{Name: "li"}); a.Code != events.CodeDenied {
 		t.Fatalf("%+v", a)
 	}
-	// A denied change is audited.
+	// The audit log must record a denied write request.
 	if a := s.request(martas, events.UserSubject("marta", events.VerbAuthAdd), events.AddPrincipal{Kind: "admin", Name: "marta"}); a.Code != events.CodeDenied {
 		t.Fatalf("%+v", a)
 	}
@@ -56,7 +56,7 @@ func TestAuditLog_IsCompleteAndVerifies(t *testing.T) {
 	}
 	var sum events.AuditReport
 	round := 0
-	eventually(t, func() bool { // runs and events may still be exchanging messages
+	eventually(t, func() bool { // retry, because runs and events may still be writing records
 		var before, after events.AuditReport
 		round++
 		verify(&before, events.VerifyAudit{All: true, ID: fmt.Sprint("before ", round)})
@@ -70,14 +70,15 @@ func TestAuditLog_IsCompleteAndVerifies(t *testing.T) {
 		}
 		return before.Records == after.Records
 	})
-	// Five events and five runs, each with a start record and two with an end record.
+	// Expect at least 10 aggregates (five events and five runs) and 12 records (one
+	// start record for each aggregate, and two end records).
 	if sum.Aggregates < 10 || sum.Records < 12 {
 		t.Errorf("%d records of %d aggregates were verified", sum.Records, sum.Aggregates)
 	}
 	eventually(t, func() bool {
 		var r events.AuditReport
 		s.asAdmin(events.VerbAuditVerify, events.VerifyAudit{}, &r)
-		return r.OK && r.Records >= sum.Records+events.Partitions // with the owner records
+		return r.OK && r.Records >= sum.Records+events.Partitions // a full verification also counts each partition's owner record
 	})
 
 	var entries []string

@@ -7,7 +7,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// BenchmarkReadFinish parses the request that is sent once for each task.
+// BenchmarkReadFinish measures parsing the request with which a worker reports a
+// task's result.
 func BenchmarkReadFinish(b *testing.B) {
 	s := &Service{validate: newValidator()}
 	sent := events.FinishRequest{Task: "ksjf2jd74jf8djs73jf8", Run: "rkf83jdm48fjsk29fk3d", Worker: "build-7", Took: 12,
@@ -25,7 +26,7 @@ func BenchmarkReadFinish(b *testing.B) {
 	}
 }
 
-// BenchmarkEncodeAnswer encodes the response to that request.
+// BenchmarkEncodeAnswer measures encoding the response to a worker's result report.
 func BenchmarkEncodeAnswer(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {

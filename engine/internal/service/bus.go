@@ -16,7 +16,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus/funnel"
 )
 
-// busyResponse is the encoded response to a request for which no slot is free.
+// busyResponse is the encoded response to a request that exceeds the concurrency
+// limits.
 var busyResponse, _ = json.Marshal(events.Answer{Status: events.StatusBusy, RetryAfter: 500, // strings and numbers always encode
 	Reason: "the engine is handling too many requests; retry with the same ID"})
 
@@ -29,7 +30,7 @@ func (s *Service) Serve(ctx context.Context, listening func()) error {
 	var work sync.WaitGroup
 	take := func(m *nats.Msg) {
 		if m.Reply == "" {
-			return // ignore requests whose result nobody would see
+			return // without a reply subject, the client could not receive the result
 		}
 		release := slots.tryAcquire(m.Subject)
 		if release == nil {
@@ -42,7 +43,7 @@ func (s *Service) Serve(ctx context.Context, listening func()) error {
 				answers.Add(nats.Msg{Subject: m.Reply, Data: data})
 			})
 		}
-		if operationForSubject(m.Subject).Queued { // does not block
+		if operationForSubject(m.Subject).Queued { // queued operations do not block, so they need no goroutine
 			do()
 		} else {
 			work.Go(do)
@@ -57,7 +58,7 @@ func (s *Service) Serve(ctx context.Context, listening func()) error {
 		if err != nil {
 			return fmt.Errorf("serve the API on the bus: %w", err)
 		}
-		work.Add(1) // for the subscription's delivery goroutine
+		work.Add(1) // wait for the subscription's delivery goroutine at shutdown
 		sub.SetClosedHandler(func(string) { work.Done() })
 		subs[i] = sub
 	}
@@ -123,7 +124,7 @@ func (s *Service) handleBusRequest(ctx context.Context, m *nats.Msg, reply func(
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	a := s.Handle(ctx, who, verb, m.Data)
-	if o.Waits { // the credential may have expired during the wait
+	if o.Waits { // a long poll may outlast the caller's credential
 		if _, err := s.checkCredential(who); err != nil {
 			a = errorToAnswer(err)
 		}
@@ -165,9 +166,10 @@ type requestInfo struct {
 	Kind    string `json:"kind"`
 }
 
-// parseCaller returns the principal and verb of a request. The principal is the
-// subject token under which only it may publish, and the request must come from the
-// right account for its kind. accountName maps an account to its name on the server.
+// parseCaller returns the principal and verb of a request. The principal's name
+// comes from a subject token that no other principal may publish under, and the
+// request must come from the NATS account for that kind of principal. accountName
+// maps an account to its name on the server.
 func parseCaller(m *nats.Msg, accountName func(account string) string) (Principal, string, error) {
 	var who Principal
 	var verb []string
@@ -225,8 +227,8 @@ func parseRequestInfo(m *nats.Msg) (requestInfo, bool) {
 }
 
 // Concurrency limits. Workers have their own slots, so that user requests never
-// delay results and heartbeats, and so do long polls. A request that finds no free
-// slot is asked to retry.
+// delay results and heartbeats. Long polls also have their own slots. A request that
+// finds no free slot gets a "busy" response, and the client retries.
 const (
 	maxWorkerRequests   = 16384
 	maxUserRequests     = 4096
@@ -272,8 +274,8 @@ type longPollLimiter struct {
 
 func newLongPollLimiter() *longPollLimiter { return &longPollLimiter{byPrincipal: map[string]int{}} }
 
-// tryAcquire counts one more waiting request. ok is false if a limit has been
-// reached.
+// tryAcquire registers a long poll for a principal and returns a function that
+// unregisters it. ok is false if a limit has been reached.
 func (r *longPollLimiter) tryAcquire(principal string) (release func(), ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

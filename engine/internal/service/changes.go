@@ -69,7 +69,7 @@ func (s *Service) changeForEnvironment(ctx context.Context, d run.Definitions, s
 		}
 		return v, nil
 	}
-	v.Complete, v.Back = false, known // no new commits: the deployed version is ahead
+	v.Complete, v.Back = false, known // the run adds no commits, so the deployed version is newer than the run's
 	if v.Deployed == "" {
 		v.Note = "no commit of this repository is known to be deployed there"
 		return v, nil
@@ -86,8 +86,8 @@ func (s *Service) changeForEnvironment(ctx context.Context, d run.Definitions, s
 	return v, nil
 }
 
-// fillCommitsSince sets the commits of v to those in h after commit, and reports
-// whether they are known.
+// fillCommitsSince fills v with the commits in the history h that are newer than
+// commit. It reports whether h has enough information to determine them.
 func (s *Service) fillCommitsSince(v *events.ChangeView, h *events.CommitHistory, commit string) bool {
 	fresh, total, complete, known := commitsSince(h, commit)
 	if !known {

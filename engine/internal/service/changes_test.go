@@ -31,7 +31,8 @@ spec:
   permissions: [{roles: [lead], allow: [run.approve]}]
 `
 
-// completeBuild performs the build that a run is waiting for.
+// completeBuild finishes the run's queued build task and reports the given artifact
+// and facts.
 func (d *fakeDeployWorker) completeBuild(run, artifact string, facts map[string]any) {
 	d.Helper()
 	d.awaitWaitReason(run, "worker")

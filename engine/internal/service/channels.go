@@ -18,10 +18,10 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// MessageWorkflow is the workflow of runs that only carry a message about no run or
-// about many. It is never among the active definitions. Using a run means that such
-// a message is sent, retried and explained like any other. Reading it requires
-// permission to read every run.
+// MessageWorkflow is the name of the internal workflow whose runs deliver a message
+// that is not about one particular run. It never appears in the active definitions.
+// Using a run lets such a message be sent, retried and explained like any other
+// notification. Reading these runs requires permission to read every run.
 const MessageWorkflow = "penstock-message"
 
 const messageWorkflowJSON = `{"apiVersion": "penstock/v1", "kind": "Workflow", "metadata": {"name": "` + MessageWorkflow + `"},
@@ -91,8 +91,8 @@ func (s *Service) testChannel(ctx context.Context, who Principal, req events.Tes
 	return s.runDetails(ctx, who, id, false)
 }
 
-// awaitChatDelivery waits until a chat has received a run's message, or returns why
-// it has not.
+// awaitChatDelivery waits until a run's message has been delivered to a chat
+// service, or returns the reason that it was not delivered.
 func (s *Service) awaitChatDelivery(ctx context.Context, connection, run string) error {
 	ctx, cancel := context.WithTimeout(ctx, deliveryCheckTimeout)
 	defer cancel()

@@ -11,8 +11,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// chatIdentityPrefix starts the identities that a chat authenticates:
-// slack:TEAM/USER.
+// chatIdentityPrefix is the prefix of the user identities that Slack authenticates,
+// which have the form slack:TEAM/USER.
 const chatIdentityPrefix = "slack:"
 
 // verifySlackConnection checks the tokens of a Slack connection and returns the name
@@ -51,8 +51,8 @@ func (s *Service) canActInChat(cat *workflows.Catalog, who string) bool {
 	return proved && !s.isRevokedUser(cat, who)
 }
 
-// isRevokedUser reports whether a user had a credential that was revoked, and has no
-// other.
+// isRevokedUser reports whether a user's credential was revoked and the user has no
+// other credential.
 func (s *Service) isRevokedUser(cat *workflows.Catalog, who string) bool {
 	names := cat.NamesOf(who)
 	revoked := func(name string) bool { return !s.o.Broker.Revoked(name).IsZero() }

@@ -10,9 +10,10 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// commitsSince returns the indexes in h of the commits that the built commit has and
-// since lacks. known is false if h does not mention since. total is 0 if only the
-// listed commits are known.
+// commitsSince returns the indexes in h of the commits that are reachable from the
+// built commit but not from the commit since, as git log since..HEAD would list
+// them. known is false if h does not mention since. total is 0 if the number of
+// commits beyond those listed is unknown.
 func commitsSince(h *events.CommitHistory, since string) (indexes []int, total int, complete, known bool) {
 	indexOf := map[string]int{}
 	for i, c := range h.Commits {
@@ -25,14 +26,14 @@ func commitsSince(h *events.CommitHistory, since string) (indexes []int, total i
 	} else if _, listed := indexOf[since]; !listed {
 		return nil, 0, false, false
 	}
-	inBase := make([]bool, len(h.Commits)) // reachable from since
+	inBase := make([]bool, len(h.Commits)) // marks the commits that are reachable from since
 	for _, b := range bases {
 		if i, ok := indexOf[b]; ok {
 			inBase[i] = true
 		}
 	}
 	complete = true
-	for i, c := range h.Commits { // a parent comes after its children
+	for i, c := range h.Commits { // one pass suffices, because the history lists children before their parents
 		for _, p := range c.Parents {
 			if p > i && p < len(inBase) {
 				inBase[p] = inBase[p] || inBase[i]

@@ -38,8 +38,9 @@ func (s *Service) compareEnvironments(ctx context.Context, _ Principal, req even
 	return &out, nil
 }
 
-// countFromBuild returns how many commits newer adds to its ancestor older according
-// to the history that its build reported, or 0. It serves versions without ancestry.
+// countFromBuild returns the number of commits by which newer is ahead of its
+// ancestor older, or 0 if that is unknown. It uses the commit history that newer's
+// build reported, and is the fallback for versions that have no stored ancestry.
 func (s *Service) countFromBuild(ctx context.Context, older, newer *events.ArtifactView, environments ...string) (int, error) {
 	var builders []string
 	for _, name := range environments {
@@ -49,14 +50,14 @@ func (s *Service) countFromBuild(ctx context.Context, older, newer *events.Artif
 			}
 		}
 	}
-	if older.Commit == "" || newer.Commit == "" || older.Repository == "" || newer.Repository == "" { // without a repository, a commit is only a label
+	if older.Commit == "" || newer.Commit == "" || older.Repository == "" || newer.Repository == "" { // commits can be compared only if both repositories are known
 		return 0, nil
 	}
 	h, err := s.findCommitHistory(ctx, newer.Commit, builders)
 	if err != nil || h == nil {
 		return 0, err
 	}
-	if since, reported := h.Since[older.Commit]; reported && !slices.Contains(since.Bases, older.Commit) { // they diverged
+	if since, reported := h.Since[older.Commit]; reported && !slices.Contains(since.Bases, older.Commit) { // older is not an ancestor of newer: the branches have diverged
 		return 0, nil
 	}
 	_, total, _, _ := commitsSince(h, older.Commit)

@@ -150,8 +150,9 @@ func validateConnectionSecrets(c *connect.Connection) error {
 	return nil
 }
 
-// checkConnectionName rejects reserved names and those of publishers, whose
-// credentials could otherwise impersonate the connected service.
+// checkConnectionName rejects a connection name that is reserved or belongs to an
+// event publisher. That publisher's credential could otherwise impersonate the
+// connected service.
 func (s *Service) checkConnectionName(name string) error {
 	if name == "git" {
 		return requestErrorf(events.CodeInvalid, "a connection cannot be named git, which is reserved for the webhook for definitions")
@@ -248,8 +249,9 @@ func (s *Service) installWebhook(ctx context.Context, c *connect.Connection, rep
 	return out, nil
 }
 
-// rotateWebhookSecrets updates the secret in the webhooks of all repositories except
-// one. It returns a warning that lists those where it failed.
+// rotateWebhookSecrets updates the webhook secret in all of a connection's
+// repositories except the given one. It returns a warning that lists the
+// repositories that could not be updated.
 func (s *Service) rotateWebhookSecrets(ctx context.Context, c connect.Connection, except, address string) string {
 	ctx, cancel := context.WithTimeout(ctx, webhookInstallTimeout)
 	defer cancel()
@@ -305,8 +307,8 @@ func (s *Service) listConnections(ctx context.Context, who Principal, _ emptyReq
 
 func (s *Service) connectionView(ctx context.Context, c connect.Connection) events.ConnectionView {
 	address := ""
-	if c.Kind != connect.CDEvents { // a sink sends no webhooks
-		address, _ = s.webhookURL(ctx, c.Name) // empty without the HTTP API
+	if c.Kind != connect.CDEvents { // a CDEvents connection only receives events, so it needs no webhook URL
+		address, _ = s.webhookURL(ctx, c.Name) // the URL is empty if the HTTP API is disabled
 	}
 	v := events.ConnectionView{Name: c.Name, Kind: c.Kind, URL: c.URL, Address: address, Repositories: c.Repositories, NoComments: c.NoComments, By: c.By, At: c.At,
 		Secrets: slices.Sorted(maps.Keys(c.Secrets))}
@@ -362,8 +364,9 @@ func (s *Service) deleteConnection(ctx context.Context, name string) error {
 	return nil
 }
 
-// uninstallWebhooks removes the webhooks that the server created, or only the one of
-// a repository. It returns a message for each one that remains.
+// uninstallWebhooks removes the webhooks that the server created for a connection
+// or, if a repository is given, only that repository's webhook. It returns a message
+// for each webhook that it could not remove.
 func (s *Service) uninstallWebhooks(ctx context.Context, c connect.Connection, only string) (left []string) {
 	ctx, cancel := context.WithTimeout(ctx, webhookInstallTimeout)
 	defer cancel()

@@ -40,7 +40,7 @@ func (s *Service) withServerDetails(ctx context.Context, c bus.Credential) *bus.
 	if c.URL != "" {
 		c.URL = info.NATS
 	}
-	if c.Kind == bus.KindWorker && !s.o.Broker.External() { // with an external server, each engine has its own key and the set of engines changes
+	if c.Kind == bus.KindWorker && !s.o.Broker.External() { // do not pin keys with an external NATS server, where each engine has its own key and engines come and go
 		c.TaskKeys = info.TaskKeys
 	}
 	return &c
@@ -135,7 +135,7 @@ func (s *Service) revokeCredential(ctx context.Context, who Principal, req event
 			s.o.Log.Error("a client with a revoked credential is still connected; restart the server", "kind", req.Kind, "name", req.Name, "error", err)
 		}
 	}
-	if own { // let the response arrive first
+	if own { // the caller revoked their own credential, so send the response before disconnecting them
 		time.AfterFunc(selfRevokeDisconnectDelay, disconnect)
 	} else {
 		disconnect()
@@ -148,8 +148,8 @@ func (s *Service) revokeCredential(ctx context.Context, who Principal, req event
 // their own credential.
 const selfRevokeDisconnectDelay = 500 * time.Millisecond
 
-// remainingAccessWarnings lists the places that still admit a revoked principal or
-// rely on it.
+// remainingAccessWarnings returns a warning for each place that still grants access
+// to a revoked principal or depends on that principal.
 func (s *Service) remainingAccessWarnings(req events.RevokePrincipal) (left []string) {
 	if s.o.Broker.External() {
 		left = append(left, fmt.Sprintf("the engine rejects %s, but the NATS server still accepts this user; remove the user from its configuration (nats.conf), then run nats-server --signal reload", req.Name))

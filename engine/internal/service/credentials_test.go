@@ -46,7 +46,8 @@ func TestWhy_UsesCanonicalNameForCaller(t *testing.T) {
 	}
 }
 
-// A new holder of another user's name would be treated as that user.
+// A name that belonged to another user must not be reused, because the new user
+// would be mistaken for the former one.
 func TestAddCredential_RejectsFormerName(t *testing.T) {
 	t.Parallel()
 	s := startTestEngine(t, t.TempDir())
@@ -114,7 +115,7 @@ func TestAdminCredential_WorksAfterOldBackup(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, broker.PrincipalsFile), kept, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s = startTestEngine(t, dir) // connects with admin.json
+	s = startTestEngine(t, dir) // the admin.json credential in the data directory must still connect
 	s.asAdmin(events.VerbAuthList, nil, nil)
 	worker, err := bus.ReadCredential(filepath.Join(dir, engine.WorkerFile))
 	if err != nil {

@@ -12,8 +12,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows/graph"
 )
 
-// sameSiteLinkPattern matches links that stay on the same site. A drawing may be
-// shown there, and its URL may come from an untrusted source.
+// sameSiteLinkPattern matches relative links that cannot leave the current site.
+// Links are restricted because a drawing may be displayed on that site, and its URL
+// may come from an untrusted source.
 var sameSiteLinkPattern = regexp.MustCompile(`^(#|/$|/[^/\\])`)
 
 // renderDrawing renders a workflow, or a run on top of its workflow, as SVG.

@@ -27,7 +27,7 @@ func TestDrawing_UsesRunDefinitionAndChecksAccess(t *testing.T) {
 		has, hasNo string
 	}{
 		{events.Draw{Workflow: "shop"}, ">another<", ">done<"},
-		{events.Draw{Run: s.shop.ID}, `<g class="box good visited">`, ">another<"}, // the run's own definition, not the active one
+		{events.Draw{Run: s.shop.ID}, `<g class="box good visited">`, ">another<"}, // a run is drawn with the definition that it started with, not the active one
 		{events.Draw{Run: s.shop.ID, Embedded: true, Links: "#s-"}, `<a href="#s-done">`, "<style"},
 	} {
 		if d, a := draw("ana", c.req); d.Workflow != "shop" || !strings.Contains(d.SVG, c.has) || strings.Contains(d.SVG, c.hasNo) {

@@ -66,9 +66,9 @@ func matchesDeployment(t *events.TargetInfo, v *events.EnvironmentView) bool {
 // name@sha256:….
 func artifactDigest(artifact string) string { return artifact[strings.LastIndexByte(artifact, '@')+1:] }
 
-// describeDrift describes how what is running in an environment differs from the
-// record. It returns "" if no worker reports on it, if it is being changed, or if
-// any worker sees the expected state.
+// describeDrift describes how the application running in an environment differs from
+// the recorded deployment. It returns "" if no worker reports on the environment, if
+// a run is changing the environment, or if any worker sees the expected state.
 func (l *workerRegistry) describeDrift(environment string, v *events.EnvironmentView) (description string) {
 	if v.Holder != "" || v.At == nil || time.Since(*v.At) < driftGracePeriod {
 		return ""

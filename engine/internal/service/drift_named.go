@@ -16,7 +16,7 @@ func compareNamedArtifacts(t *events.TargetInfo, v *events.EnvironmentView) (dif
 	for _, live := range v.Live {
 		switch running := t.Named(live.Name); {
 		case live.Name == "":
-		case running == "" && t.Run == v.Run: // a worker that made an earlier deployment may not know the name
+		case running == "" && t.Run == v.Run: // a missing name is drift only if the report is about the current deployment
 			return live.Name + " is not running", true
 		case running != "" && artifactDigest(running) != artifactDigest(live.Artifact):
 			return live.Name + " is running " + events.ShortArtifact(running) + " instead", true

@@ -8,8 +8,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// Workers' reports are compared with the record, and only lasting differences are
-// reported.
+// A difference between a worker's report and the recorded deployment is reported as
+// drift only after the grace period.
 func TestDrift_ReportedAfterGracePeriod(t *testing.T) {
 	const v1, v2 = "sha256:1111111111111111", "sha256:2222222222222222"
 	good := events.TargetInfo{Artifact: v1, Run: "r1", Instances: 2, Healthy: 2}
@@ -58,7 +58,7 @@ func TestDrift_ReportedAfterGracePeriod(t *testing.T) {
 				hello := func(sees events.TargetInfo) {
 					l.recordHello("default", events.Hello{Worker: "w/1", Kinds: []string{"deploy"}, Targets: []events.TargetInfo{sees}})
 				}
-				for i := range 10 { // 90 seconds
+				for i := range 10 { // simulate 90 seconds of reports
 					hello(c.sees)
 					if got := l.describeDrift("production", &v); i < 6 && got != "" {
 						t.Fatalf("told after %d s: %s", 10*i, got)

@@ -58,7 +58,7 @@ type testEngine struct {
 	stop         context.CancelFunc
 	runErr       chan error
 	admin        *nats.Conn
-	sentRequests sync.Map // by subject and content
+	sentRequests sync.Map // requests sent so far, keyed by subject and body
 }
 
 func newTestEngine(t *testing.T) *testEngine {
@@ -148,7 +148,7 @@ func (s *testEngine) request(nc *nats.Conn, subject string, req any) events.Answ
 		s.Fatal(err)
 	}
 	if _, repeat := s.sentRequests.Swap(subject+string(p), true); !repeat && tries > 1 && a.Status == events.StatusAlready {
-		a.Status = events.StatusApplied // by the attempt whose response was lost
+		a.Status = events.StatusApplied // an earlier try applied the request, but its response was lost
 	}
 	return a
 }
@@ -339,7 +339,7 @@ func TestLongPolls_DoNotBlockRequestsOrShutdown(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for range 8 { // the requests beyond the limit per principal
+	for range 8 { // read the responses to the eight requests that exceed the per-principal limit
 		m, err := answers.NextMsg(15 * time.Second)
 		if err != nil {
 			t.Fatalf("nobody is told that too many wait: %v", err)
@@ -354,7 +354,7 @@ func TestLongPolls_DoNotBlockRequestsOrShutdown(t *testing.T) {
 	select {
 	case err := <-s.runErr:
 		s.runErr <- err
-	case <-time.After(15 * time.Second): // the long polls last 20s
+	case <-time.After(15 * time.Second): // shutdown must not wait for the long polls, which last 20s
 		t.Fatal("the engine waits for those who read")
 	}
 }
@@ -368,7 +368,7 @@ func TestRevoke_RejectsLastAdministrator(t *testing.T) {
 	}
 	ops := s.connect(s.addPrincipal(bus.KindAdmin, "ops", ""))
 	out := s.admin.StatusChanged(nats.RECONNECTING, nats.CLOSED)
-	s.asAdmin(events.VerbAuthRevoke, revoke, nil) // gets a response, although it closes the connection
+	s.asAdmin(events.VerbAuthRevoke, revoke, nil) // the revocation must get a response even though it closes the caller's connection
 	select {
 	case <-out:
 	case <-time.After(time.Minute):

@@ -50,7 +50,7 @@ func TestListEnvironments_ShowsDeploymentQueueAndFreeze(t *testing.T) {
 			d.completeDeploy(r.ID, version)
 			d.awaitHistory(version)
 		} else if version == "2" {
-			d.awaitWaitReason(r.ID, "worker") // it must get the lock before the next run starts
+			d.awaitWaitReason(r.ID, "worker") // make sure that this run has the lock before the next run starts
 		}
 	}
 	d.awaitWaitReason(runs[2], "lock")

@@ -27,7 +27,7 @@ func TestRenameEnvironment_RunContinues(t *testing.T) {
 		t.Errorf("the change is %+v", applied)
 	}
 	d.completeDeploy(first, "v1")
-	d.awaitHistory("v1") // uses the former name
+	d.awaitHistory("v1") // query the history by the environment's former name
 	second := bring("v2")
 	d.completeDeploy(second, "v2")
 	if got, h := d.awaitHistory("v2"); !slices.Equal(got, []string{"v2", "v1"}) || h.Environment != "shop" {

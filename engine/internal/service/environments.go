@@ -151,7 +151,7 @@ func environmentView(name string, e *env.Environment) events.EnvironmentView {
 	}
 	if d := e.Deployed; d != nil {
 		v.Artifact, v.Run, v.URL, v.At, v.Commit = d.Artifact, d.Run, d.URL, optionalTimeFromMillis(d.At), d.Source.Commit
-		if d.Artifact == "" { // it was stopped
+		if d.Artifact == "" { // a stopped application has no URL
 			v.URL = ""
 		}
 	}
@@ -173,8 +173,9 @@ func (s *Service) freeEnvironment(ctx context.Context, who Principal, req events
 	if e == nil {
 		return a, requestErrorf(events.CodeConflict, "environment %s is not locked", s.displayName(req.Environment))
 	}
-	// Without a holder or without permission, the environment itself detects a retry or
-	// denies the command.
+	// Check the lock holder only if there is one and the caller has permission.
+	// Otherwise pass the command on, so that the environment can recognize a retry or
+	// deny the command.
 	if h := e.Holder; h != nil && s.hasPermission(who, workflows.ActEnvFree, workflows.EnvironmentOf(req.Environment)) {
 		st, err := s.loadRunState(ctx, h.Run)
 		if err != nil {
@@ -224,9 +225,10 @@ func unknownNameError[T any](kind, name string, defined map[string]T) error {
 	return notFoundErrorf(kind, "%s %q not found%s", kind, name, near)
 }
 
-// checkScopedPermission enforces the stricter permissions of an installation with an
-// owner. The environment cannot do that itself, because it does not know the owner
-// and always uses the broad legacy scope. kind is the kind of command.
+// checkScopedPermission enforces the stricter environment permissions that apply
+// when a source of definitions owns the installation. The environment aggregate
+// cannot enforce them, because it does not know the owner and always uses the broad
+// legacy scope. kind is the kind of command.
 func (s *Service) checkScopedPermission(who Principal, kind, environment string) error {
 	action := actionByInputKind[kind]
 	if s.o.Definitions.Owner() == "" || s.hasPermission(who, action, workflows.EnvironmentOf(environment)) {

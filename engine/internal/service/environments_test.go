@@ -215,7 +215,7 @@ func TestFreeEnvironment_ChecksPermissionFirst(t *testing.T) {
 	s := newTestEngine(t)
 	run, ask := s.startShopRun()
 	s.approve(run, ask)
-	s.awaitWaitReason(run, "worker") // it has the lock
+	s.awaitWaitReason(run, "worker") // a run that waits for a worker already holds the lock
 	kim := s.connect(s.addPrincipal("user", "kim", ""))
 	for _, owned := range []bool{true, false} {
 		if !owned {
@@ -233,7 +233,7 @@ func TestApply_WarnsAboutRunsInRemovedEnvironment(t *testing.T) {
 	s := newTestEngine(t)
 	run, ask := s.startShopRun()
 	s.approve(run, ask)
-	s.awaitWaitReason(run, "worker") // it has the lock
+	s.awaitWaitReason(run, "worker") // a run that waits for a worker already holds the lock
 	without, _, _ := strings.Cut(strings.Replace(shopYAML, ", environment: shop", "", 1), "---")
 	for _, dry := range []bool{true, false} {
 		var applied events.Applied

@@ -24,7 +24,8 @@ type Partitions interface {
 	NewEpoch(ctx context.Context, partitionID int, confirm func(partition.Epoch) error) error
 }
 
-// newEpoch reports what stopped partitions have lost, or resumes one of them.
+// newEpoch reports which records the stopped partitions have lost, or resumes one of
+// those partitions.
 func (s *Service) newEpoch(ctx context.Context, who Principal, req events.NewEpoch) (*events.Epochs, error) {
 	if req.Confirm && (req.Partition == nil || req.Reason == "") {
 		return nil, requestErrorf(events.CodeInvalid, "resuming a partition requires its number and a reason")
@@ -32,7 +33,7 @@ func (s *Service) newEpoch(ctx context.Context, who Principal, req events.NewEpo
 	return s.epochCalls.do(ctx, who.Name, req, func(ctx context.Context) (*events.Epochs, error) { return s.clusterEpochs(ctx, who.Name, req) })
 }
 
-// clusterEpochs runs Epochs on all engines.
+// clusterEpochs calls Service.Epochs on every engine in the cluster.
 func (s *Service) clusterEpochs(ctx context.Context, by string, req events.NewEpoch) (*events.Epochs, error) {
 	list, err := s.Epochs(ctx, by, req)
 	if err != nil {
@@ -56,8 +57,8 @@ func (s *Service) clusterEpochs(ctx context.Context, by string, req events.NewEp
 	return &events.Epochs{Epochs: slices.CompactFunc(list, func(a, b events.Epoch) bool { return a.Partition == b.Partition })}, nil
 }
 
-// Epochs carries out an administrator's request on the stopped partitions that this
-// engine owns.
+// Epochs handles an administrator's request to inspect or resume the partitions that
+// stopped after losing records. It covers only the partitions that this engine owns.
 func (s *Service) Epochs(ctx context.Context, by string, req events.NewEpoch) ([]events.Epoch, error) {
 	stopped := s.o.Partitions.Stopped()
 	list := []events.Epoch{}
@@ -113,8 +114,9 @@ func (s *Service) inspectOrResumePartition(ctx context.Context, by string, parti
 	return e, nil
 }
 
-// advanceGrants keeps the environments of a resumed partition from reusing the
-// numbers of lost grants. It returns a problem for each one where that failed.
+// advanceGrants tells the environments in a resumed partition to skip lock grant
+// numbers, so that they do not reuse those in lost records. It returns a message for
+// each environment that could not be updated.
 func (s *Service) advanceGrants(ctx context.Context, partitionID int) (problems []string) {
 	for _, name := range s.o.Index.Environments(s.o.Definitions.Current()) {
 		if events.Partition(record.Environment, name) != partitionID {
@@ -128,13 +130,13 @@ func (s *Service) advanceGrants(ctx context.Context, partitionID int) (problems 
 	return problems
 }
 
-// checkpointSequence returns the newest record of a partition that is known to have
-// been stored.
+// checkpointSequence returns the highest record sequence that a partition's
+// checkpoint shows to have been stored.
 func (s *Service) checkpointSequence(ctx context.Context, partitionID int) (uint64, error) {
 	stored, err := s.o.Journal.LoadCheckpoints(ctx)
 	var c partition.Checkpoint
 	if err != nil || stored[partitionID] == nil || json.Unmarshal(stored[partitionID], &c) != nil {
-		return 0, err // an unreadable checkpoint is itself a reason for the stop
+		return 0, err // a corrupt checkpoint is not an error here, because it may be why the partition stopped
 	}
 	return max(c.Last, c.Seq), nil
 }

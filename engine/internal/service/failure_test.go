@@ -11,9 +11,9 @@ import (
 
 func TestErrorToAnswer_NoLeaderIsBusy(t *testing.T) {
 	for code, want := range map[jetstream.ErrorCode]string{
-		10008: events.StatusBusy, // temporarily unavailable: an election
+		10008: events.StatusBusy, // JetStream is temporarily unavailable, as during a leader election
 		10009: events.StatusBusy,
-		10118: events.StatusBusy,  // too few servers with a copy
+		10118: events.StatusBusy,  // too few replicas are available
 		10037: events.StatusError, // no message found
 		10059: events.StatusError, // stream not found
 	} {

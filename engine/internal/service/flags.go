@@ -131,8 +131,9 @@ func explainVariant(a flags.Answer) string {
 	return fmt.Sprintf("the flag is released to %d%% of users (buckets below %d), and this user is in bucket %d", a.Share, a.Share*(flags.Buckets/100), a.Bucket)
 }
 
-// describeRuleErrors describes the rules before the matching one that cannot be
-// evaluated. This is the only place that reveals a misspelled name.
+// describeRuleErrors describes the flag rules that failed to evaluate before the
+// matching rule was reached. Nothing else tells the user about a misspelled name in
+// a rule.
 func describeRuleErrors(ctx context.Context, a flags.Answer, user flags.User) (text string) {
 	if a.Off != nil {
 		return ""

@@ -24,7 +24,7 @@ func (s *Service) staleFlagReason(ctx context.Context, cat *workflows.Catalog, d
 		return ""
 	}
 	stored, err := s.o.Definitions.Since(ctx, def.Origin.Digest)
-	if err != nil { // checked again soon
+	if err != nil { // treat the flag as not stale until the next check
 		s.o.Log.Warn("cannot determine when a flag was defined", "flag", def.Metadata.Name, "error", err)
 		return ""
 	}
@@ -100,7 +100,7 @@ func (s *Service) staleFlagNames(ctx context.Context) []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.catalog != catalog || time.Since(d.computedAt) > staleFlagCacheTTL {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), environmentListTimeout) // other requests wait for the same result
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), environmentListTimeout) // concurrent requests share this result, so one caller must not cancel it
 		defer cancel()
 		d.catalog, d.computedAt, d.names = catalog, time.Now(), nil
 		for _, f := range s.listFlags(ctx, Principal{}) {

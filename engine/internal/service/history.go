@@ -178,11 +178,11 @@ func (l *deploymentLog) deployedView(reads func(workflow string) bool) *events.D
 			entry = d
 			break
 		}
-		if d.Seq <= 0 || d.Seq <= l.history.Count-int64(len(l.history.Recent)) { // the list of environments loads no pages
+		if d.Seq <= 0 || d.Seq <= l.history.Count-int64(len(l.history.Recent)) { // search only recent entries, so that listing environments never loads history pages
 			break
 		}
 	}
-	view, _ := l.deploymentView(entry, reads) // the rest is still useful if the run cannot be read
+	view, _ := l.deploymentView(entry, reads) // ignore the error: the view is useful even without the run's details
 	return &view
 }
 
@@ -190,7 +190,7 @@ func artifactView(a record.Artifact) events.ArtifactView {
 	return events.ArtifactView{Name: a.Name, Artifact: a.Ref, Repository: a.Source.Repository, Commit: cmp.Or(a.Source.Commit, a.LabelCommit), Branch: a.Source.Branch}
 }
 
-// approvers returns who had approved by a time.
+// approvers returns the users who had approved a run at or before the given time.
 func approvers(given []*run.Approval, at int64) (users []string) {
 	for _, a := range given {
 		for _, d := range a.Said {

@@ -10,19 +10,19 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// legacyImporter reconstructs the deployments that were stored in data format 1,
-// newest first. Every run knows what each of its deployments replaced, so the chain
-// leads from run to run. After it ends, the environment's list of successful
-// artifacts supplies the rest.
+// legacyImporter reconstructs an environment's deployment history from data format
+// 1, newest first. Each run records which deployment it replaced, so the importer
+// follows those links from run to run. When the links end, it takes the remaining
+// entries from the environment's list of successful artifacts.
 type legacyImporter struct {
 	log  *deploymentLog
 	next replacedDeployment
 	done bool
 
-	seq      int64 // of the next deployment
+	seq      int64 // sequence number for the next imported deployment
 	newer    record.DeploymentEntry
 	ids      []string
-	restored *run.State // a run that was retried to roll back, until its first deployment is reached
+	restored *run.State // the run that was retried as a rollback; cleared when the import reaches its first deployment
 }
 
 // importNext adds at least one deployment to the log, or sets done.
@@ -50,9 +50,9 @@ func (im *legacyImporter) importNext() error {
 	return nil
 }
 
-// findRollback recognizes a rollback of an earlier release, which retried the run of
-// the older version, and the deployments that it reverted. earlier are the run's
-// effects before this deployment.
+// findRollback detects rollbacks in legacy data and marks the deployments that they
+// reverted. Earlier Penstock releases rolled back by retrying the run of the older
+// version. earlier holds the run's effects that precede d.
 func (im *legacyImporter) findRollback(d *record.DeploymentEntry, st *run.State, earlier []*run.Effect) {
 	if im.restored != nil && st.StartedAt > im.restored.StartedAt {
 		d.Status = events.DeploymentRolledBack
@@ -75,10 +75,11 @@ func (im *legacyImporter) importSucceededArtifacts() {
 	}
 }
 
-// add numbers a deployment and sets its current status.
+// add assigns a sequence number and a status to an imported deployment and adds it
+// to the log.
 func (im *legacyImporter) add(d record.DeploymentEntry) {
 	h := im.log.history
-	if slices.Contains(im.ids, d.ID) { // its run deployed the same artifact again later
+	if slices.Contains(im.ids, d.ID) { // the run deployed the same artifact twice, so make the ID unique
 		d.ID = record.Derive(d.ID, fmt.Sprint(im.seq))
 	}
 	d.Seq, d.EndedAt, d.EndedBy = im.seq, im.newer.LiveAt, im.newer.Run

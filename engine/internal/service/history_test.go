@@ -165,7 +165,7 @@ func TestWorker_ReportsTargetStatusAndOutput(t *testing.T) {
 	})
 	ask := events.ReadDeployed{Environment: "place", After: "here"}
 	var out events.DeployedOutput
-	for deadline := time.Now().Add(30 * time.Second); len(out.Chunks) == 0 && time.Now().Before(deadline); { // until the worker has subscribed
+	for deadline := time.Now().Add(30 * time.Second); len(out.Chunks) == 0 && time.Now().Before(deadline); { // retry until the worker has subscribed to output requests
 		a := s.request(s.admin, events.AdminSubject("admin", events.VerbEnvOutput), ask)
 		_ = json.Unmarshal(a.Result, &out)
 	}

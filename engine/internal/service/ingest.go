@@ -24,7 +24,7 @@ func (s *Service) publishEvent(ctx context.Context, who Principal, event json.Ra
 	}
 	err = s.Ingest(ctx, intake.PersonPrefix+who.Name, ev)
 	if cat := s.o.Definitions.Current(); err == nil && !cat.Permits(s.principalRoles(who, cat), workflows.ActEventSend, workflows.Resource{}) {
-		s.auditOncePerDay(ctx, who, events.VerbPublish, emptyRequest{}) // see listBroadPermissions
+		s.auditOncePerDay(ctx, who, events.VerbPublish, emptyRequest{}) // record that the user published without an explicit permission; see listBroadPermissions
 	}
 	return events.Answer{Status: events.StatusApplied}, err
 }

@@ -99,7 +99,7 @@ func TestListRuns_SummarizesStatus(t *testing.T) {
 	}
 	s.asAdmin(events.VerbEnvHold, events.HoldEnvironment{ID: "h", Environment: "held", Reason: "database upgrade"}, nil)
 	first := start("into-busy")
-	s.awaitActivity(first, events.DoingWaits) // for a worker, with the lock
+	s.awaitActivity(first, events.DoingWaits) // the first run holds the lock and waits for a worker
 	paused := start("asks")
 	s.asAdmin(events.VerbPause, events.PauseRun{ID: "p", Run: paused, Reason: "lunch"}, nil)
 	ended := start("asks")
@@ -115,7 +115,7 @@ func TestListRuns_SummarizesStatus(t *testing.T) {
 		{ended, "", "done", "Canceled by admin: too late"},
 	} {
 		if c.doing == events.DoingQueued {
-			s.awaitWaitReason(c.run, "lock") // its place in the queue is part of the text
+			s.awaitWaitReason(c.run, "lock") // the summary includes the queue position, so wait until it is known
 		}
 		v := s.awaitActivity(c.run, c.doing)
 		if v.Status != c.status || !strings.HasPrefix(v.Short, c.short) || c.doing != "" && v.Since == nil || v.Steps == 0 || (v.Seats != nil) != (c.doing == events.DoingPeople) {

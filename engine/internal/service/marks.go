@@ -26,7 +26,8 @@ func (s *Service) unmarkArtifact(ctx context.Context, who Principal, req events.
 	return s.changeMarks(ctx, who, record.InUnmark, req.ID, req.Artifact, req.Reason)
 }
 
-// changeMarks sets or clears a mark for the environments that the caller may hold.
+// changeMarks marks an artifact as bad, or clears the mark, in the environments on
+// which the caller may place holds.
 func (s *Service) changeMarks(ctx context.Context, who Principal, kind, id, artifact, reason string) (events.Answer, error) {
 	cat := s.o.Definitions.Current()
 	mark := record.Mark{By: cat.Person(who.Name), Reason: reason}
@@ -97,7 +98,8 @@ func (s *Service) listMarks(context.Context, Principal, emptyRequest) (*events.A
 	return &events.ArtifactMarks{Marks: append([]events.MarkView{}, s.markViews(marks)...)}, nil
 }
 
-// blockingMarks returns the marks that keep an artifact out of an environment.
+// blockingMarks returns the bad-artifact marks that prevent an artifact from being
+// deployed to an environment.
 func (s *Service) blockingMarks(environment, artifact string) []record.Mark {
 	return slices.DeleteFunc(slices.Clone(s.o.Index.MarksOn(events.ArtifactDigest(artifact))), func(m record.Mark) bool { return !m.Covers(environment) })
 }

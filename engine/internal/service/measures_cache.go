@@ -21,8 +21,8 @@ import (
 const (
 	// maxMeasuredRuns is how many runs are included in DORA metrics, newest first.
 	maxMeasuredRuns = 200_000
-	// maxMeasuredOpenRuns is how many of those may be unfinished. Their deployments
-	// count immediately.
+	// maxMeasuredOpenRuns is the maximum number of unfinished runs in DORA metrics.
+	// Their deployments count before the runs finish.
 	maxMeasuredOpenRuns = 1000
 	// measuresIdleTTL is how long the cache stays in memory without requests.
 	measuresIdleTTL = 10 * time.Minute
@@ -100,7 +100,7 @@ func (m *measuresCache) loadFromBucket(ctx context.Context, kv jetstream.KeyValu
 				return nil
 			}
 			var r measures.Run
-			if json.Unmarshal(e.Value(), &r) == nil && r.V >= m.runs[r.ID].V { // otherwise the run is read from its records again
+			if json.Unmarshal(e.Value(), &r) == nil && r.V >= m.runs[r.ID].V { // skip a corrupt or outdated entry; that run is read from its records instead
 				m.runs[r.ID] = r
 			}
 			m.revision = e.Revision()
@@ -146,7 +146,7 @@ func (s *Service) measureRun(ctx context.Context, kv jetstream.KeyValue, line in
 	if err != nil || len(stored) == 0 {
 		r = measures.Run{ID: line.ID, Workflow: line.Workflow, Started: line.StartedAt.UnixMilli()}
 	}
-	r.V = max(r.V, line.Records) // the last records may be lost
+	r.V = max(r.V, line.Records) // use the index's version if the last records were lost, so that the run is not read again
 	if err != nil || line.Status != run.StatusDone {
 		return r, ctx.Err()
 	}
@@ -165,7 +165,7 @@ func (s *Service) measureRun(ctx context.Context, kv jetstream.KeyValue, line in
 const (
 	measureInterval      = time.Hour
 	measureBatchDuration = 200 * time.Millisecond // short, to leave the CPU to active runs
-	measureBatchDelay    = 5 * time.Second        // between batches
+	measureBatchDelay    = 5 * time.Second        // delay between batches
 )
 
 // KeepMeasures caches the metrics data of runs as they finish, until ctx is done, so

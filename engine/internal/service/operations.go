@@ -16,17 +16,17 @@ type Operation struct {
 	Verb string // last part of its subject on the bus
 	contract
 
-	Reads   bool   // it changes nothing, so denials are not audited
-	Anybody bool   // a read that needs no permission; all other reads need at least one
+	Reads   bool   // the operation is read-only, so denials are not audited
+	Anybody bool   // the operation is a read that needs no permission; other reads need at least one
 	All     bool   // requires permission to read every run
-	Admins  string // if set, only administrators may do this; it describes the action for the error message
-	Workers bool   // only workers may call it
-	Noted   bool   // every result is written to the audit log, because no record has it or users look for it there
-	Waits   bool   // it may long-poll for new data
-	Long    bool   // it may take hours
+	Admins  string // if set, only administrators may call the operation, and this text names the action in the denial
+	Workers bool   // only workers may call the operation
+	Noted   bool   // audit every result, because no record captures the action or users expect it in the audit log
+	Waits   bool   // the operation may long-poll for new data
+	Long    bool   // the operation may take hours
 	Queued  bool   // the handler does not block; the response is sent when its record is stored
 
-	HTTP []Route // empty if it is available only on the bus
+	HTTP []Route // HTTP routes; empty if the operation is available only on the bus
 }
 
 // Route is the HTTP form of an operation. The request is the same as on the bus: its
@@ -51,7 +51,7 @@ type Route struct {
 
 // contract holds the request and response types of an operation, and its handler.
 type contract struct {
-	Takes, Gives reflect.Type // for a command, Gives is events.Answer
+	Takes, Gives reflect.Type // request and response types; for a command, Gives is events.Answer
 	handle       func(s *Service, ctx context.Context, who Principal, body []byte) (any, error)
 }
 
@@ -468,7 +468,7 @@ func (s *Service) authorizeOperation(who Principal, o *Operation) error {
 	switch {
 	case o.Workers != (who.Kind == bus.KindWorker) || who.Kind == bus.KindPublisher || who.Kind == bus.KindClient:
 		return requestErrorf(events.CodeDenied, "%s has a credential of kind %s, which cannot use %s", who.Name, who.Kind, o.Verb)
-	case o.Reads && !o.Anybody && who.Kind == bus.KindUser && !s.readAccess(who).Anything(): // such a credential can only read /metrics
+	case o.Reads && !o.Anybody && who.Kind == bus.KindUser && !s.readAccess(who).Anything(): // a user without any permissions can read only /metrics
 		return requestErrorf(events.CodeDenied, "%s has no permissions yet and can read only /metrics; ask an administrator to add an entry under permissions in Roles", who.Name)
 	case o.Admins != "" && who.Kind != bus.KindAdmin:
 		return requestErrorf(events.CodeDenied, "only an administrator may %s, and %s is a %s", o.Admins, who.Name, who.Kind)

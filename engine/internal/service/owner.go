@@ -34,7 +34,7 @@ func (s *Service) setOwner(ctx context.Context, who Principal, req events.NameOw
 	if !req.DryRun {
 		s.auditOwnerChange(ctx, who, out)
 		s.afterApply(ctx, Delivery{By: who.Name}, named.Applied)
-		if err := s.o.Changed(ctx); err != nil { // even if only the owner changed
+		if err := s.o.Changed(ctx); err != nil { // notify the other engines even if only the owner changed, and no definition did
 			s.o.Log.Warn("some engines have not seen the new owner yet", "error", err)
 		}
 	}
@@ -74,8 +74,9 @@ func (s *Service) resolveSource(ctx context.Context, name string) (string, error
 	return "", notFoundErrorf(events.MissingSource, "source %q not found; the owner must be one of: %s", name, strings.Join(slices.Compact(known), ", "))
 }
 
-// TakeOver makes a watched source the owner of the installation, if may still
-// returns true once the latest owner is known.
+// TakeOver makes a watched source of definitions the owner of the installation. It
+// calls may after loading the current owner, and changes nothing if may returns
+// false.
 func (s *Service) TakeOver(ctx context.Context, source string, may func() bool) error {
 	before, err := s.o.Definitions.SetOwner(ctx, source, may)
 	if err != nil || before == nil {

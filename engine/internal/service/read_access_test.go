@@ -61,7 +61,7 @@ func newTeamsFixture(t *testing.T) *teamsFixture {
 func TestReadEvents_FilteredByRunAccess(t *testing.T) {
 	t.Parallel()
 	s := newTeamsFixture(t)
-	s.asAdmin(events.VerbEvents, events.ReadEvents{Run: s.pay.ID, Wait: 20_000}, nil) // until the start of the last run is published
+	s.asAdmin(events.VerbEvents, events.ReadEvents{Run: s.pay.ID, Wait: 20_000}, nil) // wait until the last run's start event is published
 	read := func(who string) (about []string) {
 		var after uint64
 		for {

@@ -23,7 +23,7 @@ type redeployment struct {
 	log       *deploymentLog
 	spec      *workflows.Environment
 	selection env.Selection
-	defs      run.Definitions // of the original run
+	defs      run.Definitions // definitions of the run that made the original deployment
 	start     record.Start
 	plan      events.RollbackPlan
 }
@@ -168,8 +168,8 @@ func (s *Service) prepareRedeployment(ctx context.Context, who Principal, kind, 
 	return r, s.completePlan(ctx, who, r)
 }
 
-// selectVersion chooses the version to deploy from the environment's own record,
-// which is never behind.
+// selectVersion chooses the version to roll back to or restart. It reads the
+// environment's own latest record, which unlike the index is never stale.
 func (s *Service) selectVersion(ctx context.Context, who Principal, kind, name, to string) (*redeployment, error) {
 	if flag, in, ok := workflows.CutFlagPlace(s.displayName(name)); ok {
 		return nil, requestErrorf(events.CodeInvalid, "%s is a feature flag, which has no versions; use penstock flags off %s --environment %s", s.displayName(name), flag, in)
@@ -208,7 +208,7 @@ func (s *Service) selectVersion(ctx context.Context, who Principal, kind, name, 
 		previous = err == nil && plainErr == nil && plain.Sources[0].Origin() == r.selection.Sources[0].Origin() && len(plain.Artifacts) == len(r.selection.Artifacts)
 	}
 	r.start.Redeploy = &record.Redeploy{Kind: kind, Environment: name, Previous: previous}
-	if current := r.selection.Current; err != nil && current != nil { // other advice is of no use without the permission
+	if current := r.selection.Current; err != nil && current != nil { // report a missing permission first, because the selection error's advice would not help that user
 		if st, _, d, err := s.loadRun(ctx, current.Run); err == nil {
 			if err := s.checkMayRedeploy(who, st, d); err != nil {
 				return nil, err
@@ -232,8 +232,9 @@ func (s *Service) selectVersion(ctx context.Context, who Principal, kind, name, 
 	return r, nil
 }
 
-// checkHolderReports rejects a request while a run that got the lock from an earlier
-// release has deployed under it. The history lacks that deployment until the lock is released.
+// checkHolderReports rejects a rollback or restart if the lock holder got the lock
+// before Penstock was upgraded and has since deployed. Such a run reports its
+// deployment only when it releases the lock, so the history is incomplete.
 func (r *redeployment) checkHolderReports() error {
 	state := r.log.state
 	if state == nil || state.Holder == nil {
@@ -266,7 +267,7 @@ func (s *Service) checkDeployable(ctx context.Context, r *redeployment, task *ev
 		if marks := s.blockingMarks(r.log.name, a.Ref); len(marks) > 0 && r.start.Redeploy.Kind == events.KindRollback {
 			return requestErrorf(events.CodeConflict, "%s marked %s as bad (%s); choose another version, or clear the mark", marks[0].By, short, marks[0].Reason)
 		}
-		if _, same := task.Environment.Target[kind]; !same { // the original target took it
+		if _, same := task.Environment.Target[kind]; !same { // check compatibility only if the kind of target has changed since the original deployment
 			if why := targets.Artifact(kind, a.Ref); why != "" {
 				return requestErrorf(events.CodeConflict, "%s cannot take %s anymore: %s; start a new run for that version", name, short, why)
 			}

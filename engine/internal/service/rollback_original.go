@@ -13,8 +13,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// checkOtherSources rejects a rollback whose artifacts come from several deployments,
-// unless the settings and approvals of the first are right for all of them.
+// checkOtherSources rejects a rollback whose artifacts come from several
+// deployments, unless all of them have the same settings as the first and need no
+// approvals of their own.
 func (s *Service) checkOtherSources(ctx context.Context, who Principal, r *redeployment) error {
 	first, compatible := r.selection.Sources[0], true
 	for _, source := range r.selection.Sources[1:] {

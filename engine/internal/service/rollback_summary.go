@@ -109,7 +109,8 @@ func (s *Service) addBlockers(r *redeployment, cat *workflows.Catalog) error {
 	return err
 }
 
-// addTasks adds the tasks that ran after the target version first went live.
+// addTasks adds to the plan the tasks, such as migrations, that ran in the
+// environment after the target version first went live.
 func (r *redeployment) addTasks() {
 	h, since := r.log.history, r.selection.Sources[0].Origin().Grant
 	for _, t := range h.Tasks {
@@ -143,8 +144,9 @@ func (r *redeployment) addWarnings() {
 	}
 }
 
-// addRemovedCommits counts the commits that the environment loses, for each
-// repository once. The count is left out unless it is known for every artifact.
+// addRemovedCommits adds to the plan the number of commits that the rollback
+// removes, counting each repository once. The number is omitted unless it is known
+// for every artifact.
 func (s *Service) addRemovedCommits(ctx context.Context, r *redeployment, reads func(workflow string) bool) error {
 	current := r.selection.Current
 	if current == nil {
@@ -176,11 +178,12 @@ func (s *Service) addRemovedCommits(ctx context.Context, r *redeployment, reads 
 	return nil
 }
 
-// commitsBetween returns the commits that an artifact of a deployment has and an older one lacks.
+// commitsBetween returns the commits that a deployed artifact contains and an older
+// artifact does not.
 func (s *Service) commitsBetween(ctx context.Context, log *deploymentLog, d *record.DeploymentEntry, newer, older record.Artifact) (change events.ChangeView, known bool, err error) {
 	replaced := log.bySeq[d.Seq-1]
 	if newer.Source.Commit == older.Source.Commit || d.Order == record.OrderOlder && len(d.Artifacts) == 1 && slices.Contains(d.Replaces, replaced.ID) &&
-		slices.ContainsFunc(replaced.Artifacts, func(a record.Artifact) bool { return a.Ref == older.Ref }) { // it reverts a downgrade
+		slices.ContainsFunc(replaced.Artifacts, func(a record.Artifact) bool { return a.Ref == older.Ref }) { // reverting a downgrade removes no commits
 		return change, true, nil
 	}
 	builder := d.Run

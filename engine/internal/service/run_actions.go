@@ -68,9 +68,9 @@ func (f *actionFinder) addIfAccepted(action string, in record.Input) record.Answ
 	return a
 }
 
-// addCommand is like addIfAccepted, but also records the denial of a command that
-// the run would accept from an administrator. It reports whether the principal's
-// command would be accepted.
+// addCommand is like addIfAccepted. In addition, if the principal is denied a
+// command that an administrator could send, it records the denial. It reports
+// whether the principal's command would be accepted.
 func (f *actionFinder) addCommand(ctx context.Context, action string, in record.Input) bool {
 	a := f.addIfAccepted(action, in)
 	if a.Code == events.CodeDenied && f.view.Denied[action] == "" && f.simulate(Principal{Kind: bus.KindAdmin, Name: f.who.Name}, in).Status == events.StatusApplied {
@@ -96,11 +96,12 @@ func (f *actionFinder) addDecisions(waiting []events.WaitReason) {
 		d.Run, d.Content = f.state.ID, open.Content
 		return f.addIfAccepted(action, record.Input{Kind: record.InDecide, Decide: &d})
 	}
-	if f.view.You { // also false if a deferred approval from the principal already counts
+	if f.view.You { // You is false if the principal already has a deferred approval that counts
 		f.view.Actions = append(f.view.Actions, events.ActionApprove)
 	}
 	decide(events.ActionReject, events.Decide{Decision: events.Reject})
-	// A user who is denied a request for changes cannot delegate either.
+	// A user who may not request changes may not delegate either, so do not search for
+	// delegates.
 	if decide(events.ActionRequestChanges, events.Decide{Decision: events.RequestChanges}).Code != events.CodeDenied {
 		for _, to := range possibleDelegates(waiting, f.definitions.Now.Person(f.who.Name)) {
 			if decide(events.ActionDelegate, events.Decide{Decision: events.Delegate, To: to}).Status == events.StatusApplied {
@@ -116,7 +117,8 @@ func (f *actionFinder) addDecisions(waiting []events.WaitReason) {
 // maxDelegatesTried limits the work of finding one user to delegate to.
 const maxDelegatesTried = 10
 
-// possibleDelegates returns some users who could decide with the roles of another.
+// possibleDelegates returns a few users to whom the user from might delegate a
+// decision.
 func possibleDelegates(waiting []events.WaitReason, from string) (users []string) {
 	for _, w := range waiting {
 		for _, p := range w.People {
@@ -134,7 +136,7 @@ func (f *actionFinder) addRetry(ctx context.Context) {
 	if !f.state.Done() && f.state.Held == nil {
 		return
 	}
-	secrets := map[string]string{} // the caller is prompted for these
+	secrets := map[string]string{} // supply placeholders, because a real retry prompts the caller for secret inputs
 	for name, input := range f.definitions.Workflow.Spec.Inputs {
 		if input.Secret {
 			secrets[name] = run.Mask("0")
@@ -179,7 +181,7 @@ func awaitedEnvironments(waiting []events.WaitReason) []string {
 	for _, w := range waiting {
 		switch w.What {
 		case events.WaitApproval:
-			if w.Environment == "" { // the approval of a rollout step names an environment that the run has entered
+			if w.Environment == "" { // skip the approval of a rollout step, whose environment the run has already entered
 				for _, name := range w.Environments {
 					names[name] = true
 				}

@@ -66,7 +66,7 @@ func (s *Service) readRunEvents(ctx context.Context, who Principal, req events.R
 	if err == nil {
 		p := streamScan{js: s.engineJS, stream: events.StreamLog, filter: events.LogSubject(record.Run, line.ID), after: r.pos.lastReadSeq(), limit: r.limit, wait: clampLongPoll(req.Wait)}
 		if r.pos.event > 0 {
-			p.after-- // the rest of that record comes first
+			p.after-- // reread the partly delivered record to get its remaining events
 		}
 		_, _, err = p.run(ctx, func(m jetstream.Msg, seq uint64) (bool, error) { return r.addRecord(seq, m.Data()) })
 	}

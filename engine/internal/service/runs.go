@@ -33,7 +33,8 @@ func (s *Service) createRun(ctx context.Context, who Principal, req events.Start
 		start.Inputs = hidden
 	}
 	view, err := s.startRun(ctx, who, req.ID, start)
-	// The core's response has only a sentence, so read the inputs again for the details.
+	// The rejection carries only a message, so validate the inputs again to attach
+	// structured errors.
 	if rejected, ok := errors.AsType[*answerError](err); ok && rejected.Code() == events.CodeInvalid && wf != nil {
 		_, readErr := run.ReadInputs(wf, start.Inputs, start.Text)
 		if invalid, ok := errors.AsType[*events.InputErrors](readErr); ok {

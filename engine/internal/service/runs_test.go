@@ -10,8 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// A run's records do not repeat the unread parts of large results, but users still
-// see them.
+// Users see a large task result in full, even though later records omit the parts
+// that the workflow does not read.
 func TestGetRun_ShowsLargeResultInFull(t *testing.T) {
 	t.Parallel()
 	s := newTestEngine(t)

@@ -16,8 +16,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// Size limits of a secret input. A shorter one would match unrelated text, which
-// would then be masked everywhere.
+// Size limits for the value of a secret input. There is a minimum because a very
+// short secret would match unrelated text, which would then be masked everywhere.
 const (
 	minSecretBytes = 6
 	maxSecretBytes = 64 << 10
@@ -35,7 +35,7 @@ func (s *Service) maskSecretInputs(ctx context.Context, who Principal, action, i
 		return nil, requestErrorf(events.CodeInvalid, "workflow %s: %v", wf.Metadata.Name, err)
 	}
 	if cat := s.o.Definitions.Current(); !cat.Permits(s.principalRoles(who, cat), action, workflows.RunOf(wf)) {
-		return hidden, nil // the command will be denied
+		return hidden, nil // do not store the values, because the run will deny the command
 	}
 	for mask, value := range values {
 		if err := s.o.Secrets.Put(ctx, id, mask, value); err != nil {

@@ -47,8 +47,8 @@ type Principal struct {
 	Via    string   // "bus" or "http"
 }
 
-// Owner reaches the owner of an aggregate's partition, in this process or in another
-// engine.
+// Owner routes requests to the engine that owns an aggregate's partition, which may
+// be this engine or another one.
 type Owner interface {
 	Do(ctx context.Context, agg, id string, in record.Input) events.Answer
 	Go(ctx context.Context, agg, id string, in record.Input, reply func(events.Answer))
@@ -71,7 +71,7 @@ type Options struct {
 	Broker      *broker.Broker
 	Secrets     *secrets.Store
 	Connections *connect.Store                                             // may be nil
-	Mirrors     jetstream.KeyValue                                         // stored status of connections
+	Mirrors     jetstream.KeyValue                                         // stores the status of each connection
 	Tell        func(source, typ string, at time.Time, h events.Happening) // publishes an event that is not part of a record
 	Changed     func(ctx context.Context) error                            // called after definitions changed
 	// Info returns the engine's status, without runs and workers.
@@ -83,7 +83,8 @@ type Options struct {
 	AcceptClock func(ctx context.Context) ([]events.EngineClock, error)
 	// TimersHeld returns why the timers of a run are paused, or "".
 	TimersHeld func(run string) string
-	// Hello forwards each worker announcement to the other engines. It may be nil.
+	// Hello forwards a worker's periodic announcement to the other engines. It may be
+	// nil.
 	Hello func(pool string, h events.Hello)
 	// CredentialsChanged is called after a credential is created, renewed or revoked;
 	// renewed is set for a renewal. It returns once all engines have seen the change.
@@ -112,11 +113,11 @@ type Service struct {
 	lastAuditDay       sync.Map // [3]string{kind, name, verb} → date of the last note; see auditOncePerDay
 	reportOpenRuns     openRunCache
 	measuresCache      *measuresCache
-	searchTermCache    cache[string, searchTerms]              // by run
-	waitingRunCache    cache[string, waitingRun]               // by run
+	searchTermCache    cache[string, searchTerms]              // keyed by run ID
+	waitingRunCache    cache[string, waitingRun]               // keyed by run ID
 	workflowByArtifact sync.Map                                // artifact digest → a workflow with a run that refers to it
-	commitHistoryCache cache[[2]string, *events.CommitHistory] // by run and commit
-	eventSourceCache   cache[string, events.RunSource]         // by event ID
+	commitHistoryCache cache[[2]string, *events.CommitHistory] // keyed by run ID and commit
+	eventSourceCache   cache[string, events.RunSource]         // keyed by event ID
 	staleFlags         staleFlagCache
 }
 
@@ -170,8 +171,8 @@ func errorUnlessApplied(a events.Answer) error {
 	return &answerError{a}
 }
 
-// deferredAnswer delivers a response once a record is stored. It does not block, and
-// neither may reply.
+// deferredAnswer is a function that calls reply with the response once the request's
+// record is stored. Neither the function nor reply may block.
 type deferredAnswer func(ctx context.Context, reply func(events.Answer))
 
 // Handle handles one request and returns its response.
@@ -184,7 +185,7 @@ func (s *Service) Handle(ctx context.Context, who Principal, verb string, body [
 	case <-ctx.Done():
 	}
 	select {
-	case a := <-reply: // both were ready
+	case a := <-reply: // prefer a response that arrived just as ctx was canceled
 		return a
 	default:
 		return errorToAnswer(ctx.Err())
@@ -289,13 +290,13 @@ func (s *Service) parseRequest(who Principal, body []byte, req any) error {
 		*req = body
 		return nil
 	}
-	if err := s.decodeAndValidate(body, req); err != nil || who.Kind == bus.KindWorker { // accept duplicate keys from workers, so that finished work is not lost
+	if err := s.decodeAndValidate(body, req); err != nil || who.Kind == bus.KindWorker { // tolerate duplicate JSON keys from workers, so that finished work is not lost
 		return err
 	}
 	if err := events.KeysOnce(body); err != nil {
 		return requestErrorf(events.CodeInvalid, "the request is ambiguous: %v", err)
 	}
-	if at := reflect.ValueOf(req).Elem().FieldByName("Environment"); at.Kind() == reflect.String { // accept any of the environment's names
+	if at := reflect.ValueOf(req).Elem().FieldByName("Environment"); at.Kind() == reflect.String { // map a renamed environment's current or former name to its stable name
 		at.SetString(s.o.Definitions.Current().Known(at.String()))
 	}
 	return nil

@@ -101,10 +101,11 @@ func (s *Service) endSession(ctx context.Context, who Principal, req events.EndS
 type Login struct {
 	Issuer, Subject string
 	Name            string   // user name at the provider
-	Groups          []string // "oidc:release-managers"
+	Groups          []string // prefixed group names, such as "oidc:release-managers"
 }
 
-// oidcIdentityPrefix starts the identities that an OpenID provider authenticates.
+// oidcIdentityPrefix is the prefix of the user identities that an OpenID provider
+// authenticates.
 const oidcIdentityPrefix = "oidc:"
 
 // Login starts a browser session for a user whom an OpenID provider has
@@ -145,8 +146,8 @@ func (s *Service) beginOIDCSession(ctx context.Context, who Login, purpose, agen
 	return in, nil
 }
 
-// withGroups returns a user with those of the user's groups that currently hold
-// roles.
+// withGroups returns the principal with its Groups set to the user's login groups
+// that currently hold roles.
 func (s *Service) withGroups(who Principal) Principal {
 	if who.Groups != nil || who.Kind != bus.KindUser && who.Kind != bus.KindAdmin {
 		return who

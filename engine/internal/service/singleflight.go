@@ -26,7 +26,7 @@ type singleflightCall[T any] struct {
 
 const (
 	singleflightTimeout   = 10 * time.Minute
-	singleflightResultTTL = time.Minute // for a retry that is in flight when the call finishes
+	singleflightResultTTL = time.Minute // how long a result is kept for a retry that was in flight when the call finished
 )
 
 // do returns the result of a request, keyed by caller and content. The work

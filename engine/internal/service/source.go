@@ -15,7 +15,8 @@ import (
 // fullCommitPattern matches an unabbreviated commit hash.
 var fullCommitPattern = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
 
-// maxStarterDepth is how far the chain of runs that started each other is followed.
+// maxStarterDepth is the maximum number of steps from a run to the run that started
+// it when searching for a source commit.
 const maxStarterDepth = 5
 
 // findRunSource returns the commit that a run is for, or nil. It tries what the run
@@ -113,7 +114,7 @@ func sourceFromFields(values map[string]any) (s events.RunSource) {
 		return ""
 	}
 	s = events.RunSource{Repository: text("repository"), Commit: text("commit", "sha"), Branch: text("branch"), Tag: text("tag")}
-	if address := text("url"); strings.HasSuffix(address, ".git") { // otherwise it may be an application's URL
+	if address := text("url"); strings.HasSuffix(address, ".git") { // a URL without .git may belong to an application rather than a repository
 		s.Repository = address
 	}
 	return s
@@ -127,7 +128,7 @@ const maxCachedEventSources = 1000
 func (s *Service) triggerEventSource(ctx context.Context, st *run.State) (found events.RunSource, err error) {
 	publisher, isEvent := strings.CutPrefix(st.RequestedBy, "event:")
 	if !isEvent {
-		publisher = "user:" + st.RequestedBy // the router's name for users
+		publisher = "user:" + st.RequestedBy // the event router stores events from users under this prefix
 	}
 	id := record.Derive("event", publisher, st.Cause.Source, st.Cause.ID)
 	if found, known := s.eventSourceCache.get(id); known {
@@ -147,7 +148,7 @@ func (s *Service) triggerEventSource(ctx context.Context, st *run.State) (found 
 func decodeEventSource(data []byte) events.RunSource {
 	r, err := record.Decode(data)
 	if err != nil {
-		return events.RunSource{} // its partition is stopped, which is reported elsewhere
+		return events.RunSource{} // the event's record is unreadable, so its partition is stopped, which is reported elsewhere
 	}
 	var e events.Event
 	var d struct {
@@ -157,7 +158,7 @@ func decodeEventSource(data []byte) events.RunSource {
 		return events.RunSource{}
 	}
 	source := sourceFromFields(d.Custom)
-	if address, ok := d.Custom["url"].(string); ok && address != "" { // an event's repository field has only the name
+	if address, ok := d.Custom["url"].(string); ok && address != "" { // prefer the URL, because an event's repository field holds only the repository's name
 		source.Repository = address
 	}
 	return source

@@ -21,8 +21,8 @@ import (
 // maxLongPoll is the longest time that a request may wait for new data.
 const maxLongPoll = 20 * time.Second
 
-// Limits on one scan of a stream. A scan that reaches one returns an advanced
-// cursor, and the client asks again.
+// Limits on one scan of a stream. When a scan reaches a limit, it returns a cursor
+// from which the client continues.
 const (
 	maxScanMessages = 10_000
 	maxScanDuration = 5 * time.Second
@@ -41,9 +41,9 @@ type streamScan struct {
 	wait   time.Duration
 }
 
-// run calls take for each message after p.after until take has accepted p.limit of
-// them. If there are none, it waits. It returns the last sequence read and whether
-// that is the end of the stream.
+// run calls take for each message after p.after until take has accepted p.limit
+// messages. If no message is available, it waits for one. It returns the last
+// sequence read and whether the scan reached the end of the stream.
 func (p streamScan) run(ctx context.Context, take func(jetstream.Msg, uint64) (bool, error)) (next uint64, end bool, err error) {
 	if p.after == math.MaxUint64 {
 		return p.after, true, nil

@@ -27,7 +27,7 @@ type verificationRunner struct {
 
 // verificationJob is a verification that runs in the background.
 type verificationJob struct {
-	key       string // what it verifies, and the request ID
+	key       string // identifies the job by its scope and request ID
 	done      chan struct{}
 	report    events.AuditReport // report and err are valid once done is closed
 	err       error

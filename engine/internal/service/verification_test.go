@@ -38,7 +38,7 @@ func TestVerificationRunner_JoinsRunningJob(t *testing.T) {
 
 		finish = make(chan struct{})
 		second := v.startOrJoin(t.Context(), "all 2", verify)
-		<-second.done // after verifyIdleTimeout
+		<-second.done // nobody polls the job, so it is canceled after verifyIdleTimeout
 		if second.err == nil {
 			t.Error("nobody asks for it, and it goes on")
 		}

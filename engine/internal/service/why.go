@@ -205,8 +205,8 @@ func (s *Service) addKeptLockAdvice(ctx context.Context, w *events.WaitReason) {
 	w.Next = append(w.Next, "check what is deployed, then run penstock environments free "+w.Environment)
 }
 
-// addQueuePosition adds the holder of what a run waits for, and the run's position
-// in the queue.
+// addQueuePosition adds to a wait reason the run that holds the awaited lock or key,
+// and the waiting run's position in the queue.
 func (s *Service) addQueuePosition(id string, l *env.Line, w *events.WaitReason) {
 	w.Place = l.Place(id)
 	if h := l.Holder; h != nil && h.Run != id {

@@ -24,8 +24,9 @@ func (s *Service) startAttempt(_ context.Context, who Principal, req events.Star
 	return grant, nil
 }
 
-// finishAttempt decodes the request itself, because the body's size determines
-// whether the result needs a size check.
+// finishAttempt handles a worker's report of a task result. Unlike other handlers,
+// it decodes the body itself, because the body's size determines whether the result
+// needs a size check.
 func (s *Service) finishAttempt(_ context.Context, who Principal, body json.RawMessage) (deferredAnswer, error) {
 	var req events.FinishRequest
 	if err := s.decodeAndValidate(body, &req); err != nil {
@@ -47,7 +48,7 @@ const (
 	maxOutputsBytes      = 48 << 10
 	maxResultBytes       = 256 << 10
 	maxErrorMessageBytes = 16 << 10
-	sizeCheckThreshold   = maxOutputsBytes / 8 // the result of a smaller request always fits, however it is escaped
+	sizeCheckThreshold   = maxOutputsBytes / 8 // results in requests below this size always fit, even after JSON escaping
 	maxProgressBytes     = 500
 )
 
@@ -113,7 +114,8 @@ func (s *Service) handleWorkerHello(ctx context.Context, who Principal, req even
 	return &info, nil
 }
 
-// Heard records a worker's announcement, received by this engine or by a peer.
+// Heard registers a worker's periodic announcement, which this engine or a peer has
+// received.
 func (s *Service) Heard(pool string, h events.Hello) { s.workers.recordHello(pool, h) }
 
 // ensureWorkerConsumers creates the consumers for a worker's task kinds, so that it

@@ -54,7 +54,7 @@ func TestAdd_DoesNotBlockDuringSend(t *testing.T) {
 	go f.Add(0)
 	<-entered
 	for i := range 100 {
-		f.Add(i + 1) // returns although the first is still being sent
+		f.Add(i + 1) // must not block while the first value is still being sent
 	}
 	if n := sent.Load(); n != 0 {
 		t.Errorf("%d were sent beside the first", n)

@@ -15,15 +15,16 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
-// change is one deployment, from the current versions to the desired ones.
+// change holds the state of one deployment, which moves an environment from its
+// current versions to the desired ones.
 type change struct {
 	*tool
 	state     *envState
 	from      workers.Artifacts
-	was       *versions // nil if unknown
+	was       *versions // the versions before the deployment; nil if unknown
 	want      versions
 	version   driver.Version // what the request deploys; see resolveVersion
-	served    bool           // a command has affected traffic, as far as is known
+	served    bool           // whether a command is known to have affected traffic
 	reverting bool           // the deployment has failed
 }
 
@@ -121,9 +122,9 @@ func (x *change) queryStatus(ctx context.Context) (commandOutput, error) {
 	return answer, err
 }
 
-// resolveVersion returns the version that the request deploys. Names that it does not list
-// keep their live artifact, and an undo gives them the one that they had before, unless
-// the request keeps them.
+// resolveVersion returns the version that the request deploys. Named artifacts that
+// the request does not list stay at their live value. In an undo, they return to
+// their previous value instead, unless they are in Request.Keep.
 func (x *change) resolveVersion(live driver.Version) driver.Version {
 	requested, keep := driver.Requested(x.request), x.request.Keep
 	if requested.Named() == nil {
@@ -144,7 +145,8 @@ func (x *change) resolveVersion(live driver.Version) driver.Version {
 	return version
 }
 
-// droppedName returns a name that one version has and the next one lacks, or "".
+// droppedName returns the name of an artifact that is in version from but not in
+// version to, or "" if there is none.
 func droppedName(from, to driver.Version) string {
 	for _, name := range from.Names() {
 		if name != "" && to.Named() != nil && to[name] == "" {
@@ -154,8 +156,9 @@ func droppedName(from, to driver.Version) string {
 	return ""
 }
 
-// fetchAll downloads the files of the version, and of the one that a failure would roll
-// back to, which may no longer be available by then.
+// fetchAll downloads the artifact files of the requested version and of the version
+// that a failure would roll back to. It fetches the latter in advance because they
+// may be unavailable by the time of the rollback.
 func (x *change) fetchAll(ctx context.Context) error {
 	needed := []driver.Version{x.version}
 	if x.was != nil && (len(x.Undo) == 0 || x.request.Undo != "" || x.was.Live.Named() != nil) {
@@ -168,7 +171,7 @@ func (x *change) fetchAll(ctx context.Context) error {
 			}
 		}
 	}
-	if x.canaryRunning() || x.request.Undo != "" && len(x.Undo) > 0 { // apply does not run
+	if x.canaryRunning() || x.request.Undo != "" && len(x.Undo) > 0 { // the apply command will not run, so it needs no files
 		return nil
 	}
 	requested := driver.Requested(x.request)
@@ -180,14 +183,15 @@ func (x *change) fetchAll(ctx context.Context) error {
 	return nil
 }
 
-// needsFile reports whether apply is known to expect the file of an artifact. Other
-// digests may refer to a store that only the commands know.
+// needsFile reports whether the apply command is known to expect a file for the
+// artifact. Other artifacts may be in a store that only the target's commands can
+// access.
 func (x *change) needsFile(artifact string) bool {
 	readsFile := slices.ContainsFunc(x.Apply, func(arg string) bool { return strings.Contains(arg, "$PENSTOCK_FILE") })
 	return x.state.hadFile(artifact) || readsFile && strings.HasPrefix(artifact, "sha256:")
 }
 
-// fetched returns the artifacts that have a file.
+// fetched returns the artifacts whose files have been downloaded.
 func (x *change) fetched() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(x.files)), func(artifact string) bool { return x.files[artifact] == "" })
 }
@@ -245,7 +249,8 @@ func (x *change) rollForward(ctx context.Context) error {
 }
 
 // modify runs a command that changes the environment, and records whether it affects
-// traffic. With shift, apply starts a version without traffic.
+// traffic. If the target has a shift command, the apply command starts a version
+// without routing traffic to it.
 func (x *change) modify(ctx context.Context, action string, command []string, version, previous driver.Version, weight *int) error {
 	exposes := !x.reverting && (action == actionUndo || len(x.Shift) == 0 || weight != nil && *weight > 0)
 	if exposes {
@@ -259,7 +264,8 @@ func (x *change) modify(ctx context.Context, action string, command []string, ve
 	return err
 }
 
-// updateAttempt saves progress for the worker that settles the attempt if this one is lost.
+// updateAttempt saves the attempt's progress, so that another worker can determine
+// the result if this worker is lost.
 func (x *change) updateAttempt(update func(*attempt)) {
 	update(x.state.attempt(x.request.Attempt))
 	if err := x.state.save(); err != nil {
@@ -297,8 +303,8 @@ func (x *change) confirm(ctx context.Context) error {
 	return nil
 }
 
-// restore replaces gone with the versions in to, using the undo command if one is
-// given.
+// restore replaces the version gone with the versions in to, using the undo command
+// if one is given.
 func (x *change) restore(ctx context.Context, to versions, gone driver.Version, undo []string) error {
 	var err error
 	switch {
@@ -322,8 +328,8 @@ func (x *change) restore(ctx context.Context, to versions, gone driver.Version, 
 // defaultRollbackTimeout limits a rollback if the task has no timeout.
 const defaultRollbackTimeout = 10 * time.Minute
 
-// handleFailure rolls back a deployment that failed with why. It returns the resulting
-// versions, or nil if they are unknown, and the task's result.
+// handleFailure rolls back a deployment that failed with the error why. It returns
+// the resulting versions, or nil if they are unknown, and the task's result.
 func (x *change) handleFailure(ctx context.Context, why error) (*versions, events.Result) {
 	x.reverting = true
 	if !x.touched {
@@ -345,7 +351,7 @@ func (x *change) rollBack(ctx context.Context) error {
 		return errors.New("the previous version is unknown; add a status command so that the target can report it")
 	}
 	if x.confirmRestored(ctx) {
-		x.served = false // status confirms that the commands changed nothing
+		x.served = false // the status command confirms that the deployment changed nothing
 		return nil
 	}
 	if x.served {
@@ -370,8 +376,9 @@ func (x *change) rollBack(ctx context.Context) error {
 	return nil
 }
 
-// confirmRestored reports whether status shows the previous versions. It adopts the
-// current artifacts of kept names, so that a rollback does not overwrite them.
+// confirmRestored reports whether the status command shows the previous versions.
+// For the names in Request.Keep, it adopts the current artifacts, so that a rollback
+// does not overwrite them.
 func (x *change) confirmRestored(ctx context.Context) bool {
 	if len(x.Status) == 0 {
 		return false

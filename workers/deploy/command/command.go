@@ -24,8 +24,8 @@ import (
 // Options configure a Driver.
 type Options struct {
 	Dir string // stores the state of each environment; required
-	// Work is the working directory of commands that need no checkout. It defaults to that
-	// of this process.
+	// Work is the working directory of commands that need no checkout. It defaults to
+	// the worker's own working directory.
 	Work string
 }
 
@@ -37,7 +37,7 @@ type frame = driver.Frame
 // New returns a Driver. It deploys nothing until Greet is called.
 func New(opt Options) *Driver {
 	return &Driver{driver.New(driver.Target{
-		Dir:   filepath.Join(opt.Dir, ".live"), // cannot collide with an installation's directory
+		Dir:   filepath.Join(opt.Dir, ".live"), // the name ".live" cannot collide with an installation's directory
 		Check: func(r deploy.Request) error { _, err := parseConfig(r); return err },
 		Tells: func(r deploy.Request) bool { c, err := parseConfig(r); return err == nil && len(c.Status) > 0 },
 		Open:  opt.open,

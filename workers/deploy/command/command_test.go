@@ -61,7 +61,8 @@ func TestOutcomeMatchesStateOnFailure(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			// try returns the traffic before and after the task, and the number of calls.
+			// try runs the task with the given calls of the tool failing. It returns the result,
+			// the traffic before and after the task, and the number of calls.
 			try := func(broken string, late bool) (r events.Result, before, after string, calls int) {
 				s := newSite(t, c.commands...)
 				for _, with := range c.before {
@@ -194,7 +195,7 @@ func TestSettle_UsesStatus(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		status  bool
-		there   string // what the tool left
+		there   string // what the lost attempt left deployed
 		with    map[string]any
 		outcome string
 		undone  bool
@@ -293,7 +294,7 @@ func TestTargets_ReportsRunningArtifact(t *testing.T) {
 	if d := cmp.Diff(want, sees()); d != "" {
 		t.Error(d)
 	}
-	if err := os.WriteFile(filepath.Join(s.dir, "traffic"), []byte(v2+" 100\n"), 0o600); err != nil { // a manual change
+	if err := os.WriteFile(filepath.Join(s.dir, "traffic"), []byte(v2+" 100\n"), 0o600); err != nil { // simulate a manual change to the environment
 		t.Fatal(err)
 	}
 	want[0].Artifact = v2
@@ -322,7 +323,7 @@ func TestUnknownPreviousVersionIsNotGuessed(t *testing.T) {
 	if r := s.do(t.Context(), s.job(undo(v1, ""))); r.Outcome != events.Failed || r.Error.Code != deploy.CodeNotOurs || s.traffic() == "" {
 		t.Errorf("a rollback to what nobody knows: %s %+v", r.Outcome, r.Error)
 	}
-	s.mustDo(map[string]any{"artifact": v1, "strategy": "recreate", "action": deploy.ActionRemove}) // an explicit request from a user
+	s.mustDo(map[string]any{"artifact": v1, "strategy": "recreate", "action": deploy.ActionRemove}) // a removal that a user explicitly requests still succeeds
 	if s.traffic() != "" {
 		t.Errorf("%s is left", s.traffic())
 	}

@@ -53,14 +53,14 @@ func TestKeptName(t *testing.T) {
 	p.mustDo(keepWorker(p.with("web2", "worker1")))
 	p.wantInstalled("web2 worker1")
 
-	p.write("tool.sh", strings.Replace(pairScript, "! grep", "echo "+v2+" > worker.id; ! grep", 1)) // it changes during the deployment
+	p.write("tool.sh", strings.Replace(pairScript, "! grep", "echo "+v2+" > worker.id; ! grep", 1)) // make the worker artifact change during the deployment
 	p.mustDo(keepWorker(p.with("web3", "worker1")))
 }
 
 func TestKeptName_WithoutStatus(t *testing.T) {
 	p := newPair(t, "apply")
 	p.mustDo(p.with("web1", "worker1"))
-	p.hotfix("worker2") // as if another host had deployed it
+	p.hotfix("worker2") // simulate a deployment by another host
 	if r := p.do(t.Context(), p.job(keepWorker(p.with("bad", "worker2")))); !undone(r) {
 		t.Errorf("%s %+v", r.Outcome, r.Error)
 	}
@@ -93,7 +93,8 @@ func TestKeptName_SettleOnAnotherHost(t *testing.T) {
 	}
 }
 
-// canaryScript keeps the live version and the one beside it as JSON objects.
+// canaryScript is a deployment tool that stores the live version and the canary
+// version as JSON objects.
 const canaryScript = `cd "$SITE"
 case $PENSTOCK_ACTION in
 status) echo "{\"artifacts\": $(cat live), \"beside\": $(cat beside), \"weight\": $(cat weight)}";;

@@ -25,8 +25,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/workertest"
 )
 
-// pairScript installs the artifacts web and worker. One with the content "bad" fails
-// after it is installed.
+// pairScript installs the artifacts web and worker. If an artifact has the content
+// "bad", the script fails after installing it.
 const pairScript = `cd "$SITE"
 if [ "$PENSTOCK_ACTION" = status ]; then
 	printf '{"artifacts": {"web": "%s", "worker": "%s"}}\n' "$(cat web.id 2>/dev/null)" "$(cat worker.id 2>/dev/null)"
@@ -66,7 +66,8 @@ func (p pair) digest(content string) string {
 	return digest
 }
 
-// with deploys web and worker; the task's artifact is always web.
+// with returns the task inputs that deploy the named artifacts web and worker. The
+// task's primary artifact is always web.
 func (p pair) with(web, worker string) map[string]any {
 	artifacts := map[string]any{"web": p.digest(web)}
 	if worker != "" {

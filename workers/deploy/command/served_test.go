@@ -15,7 +15,7 @@ func TestServed(t *testing.T) {
 	for name, c := range map[string]struct {
 		commands []string
 		broken   string // the number of the call that fails
-		late     string // it fails after its effect
+		late     string // if set, the call fails after it has taken effect
 		want     any
 	}{
 		"apply is reversed":          {[]string{"apply", "status"}, "0", "yes", true},

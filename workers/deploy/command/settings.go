@@ -15,10 +15,10 @@ type config struct {
 	Shift       []string    `json:"shift,omitempty"`      // sets an artifact's share of the traffic; if set, Apply routes no traffic
 	Undo        []string    `json:"undo,omitempty"`       // restores the previous version; Apply is used if unset
 	Status      []string    `json:"status,omitempty"`     // reports what is deployed
-	Repository  string      `json:"repository,omitempty"` // the commands run in a checkout of it
+	Repository  string      `json:"repository,omitempty"` // if set, the commands run in a checkout of this repository
 	Commit      string      `json:"commit,omitempty"`
 	URL         string      `json:"url,omitempty"`        // the application's URL, unless a command reports one
-	StopTimeout deploy.Span `json:"stopTimeout,omitzero"` // between SIGTERM and SIGKILL
+	StopTimeout deploy.Span `json:"stopTimeout,omitzero"` // how long to wait between SIGTERM and SIGKILL
 	deploy.Settings
 }
 

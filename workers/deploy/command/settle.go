@@ -9,13 +9,14 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
-// settle determines the result of an attempt whose worker was lost. past is this host's
-// record of it, or nil if it ran on another host or never started.
+// settle determines the result of an attempt whose worker was lost. past is this
+// host's record of the attempt, or nil if the attempt ran on another host or never
+// started.
 func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 	if past != nil && past.Result != nil {
 		return *past.Result
 	}
-	if x.state.Fence.Before(x.request.Fence) { // fence off the lost worker
+	if x.state.Fence.Before(x.request.Fence) { // raise the fence, so that the lost worker can make no more changes
 		x.state.Fence = x.request.Fence
 		if err := x.state.save(); err != nil {
 			return driver.Unknown(ctx, "target_unavailable", err.Error())
@@ -64,7 +65,7 @@ func (x *change) settle(ctx context.Context, past *attempt) events.Result {
 func (x *change) inferAttempt(now commandOutput) *attempt {
 	r, version := x.request, x.resolveVersion(now.Live)
 	a := &attempt{Want: versions{Live: version}}
-	now.versions, version = x.withoutKept(now.versions), version.Without(r.Keep) // kept names show nothing about the attempt
+	now.versions, version = x.withoutKept(now.versions), version.Without(r.Keep) // ignore the names in Request.Keep, which the attempt does not change
 	isCanary := len(now.Beside) > 0 && now.Beside.Equal(version)
 	begun := now.Live.Equal(version) || isCanary
 	switch {
@@ -99,9 +100,10 @@ func (x *change) inferAttempt(now commandOutput) *attempt {
 	return a
 }
 
-// knownStart returns the current versions if an attempt with several names cannot
-// have applied a part of them, and otherwise nil. A name that already has its
-// requested artifact may have had it before, or may have been updated.
+// knownStart returns the current versions if they must also be the versions from
+// before the attempt, and nil if the attempt may have deployed some of its named
+// artifacts. If a name already has its requested artifact, it is unclear whether the
+// attempt deployed it.
 func (x *change) knownStart(now commandOutput) *versions {
 	if x.state.Now != nil && now.sameTraffic(x.withoutKept(*x.state.Now)) {
 		return &now.versions

@@ -93,7 +93,7 @@ func newSite(t *testing.T, commands ...string) *site {
 	env := map[string]any{"SITE": s.dir, "ADDRESS": "http://shop.example"}
 	s.target = map[string]any{"env": env}
 	for _, name := range commands {
-		s.target[name] = []any{"sh", tool} // a script that was just written may be busy
+		s.target[name] = []any{"sh", tool} // run the script with sh, because executing a new file can fail with ETXTBSY
 		if name == "shift" {
 			env["SHIFTS"] = "yes"
 		}
@@ -131,7 +131,7 @@ func (s *site) traffic() string {
 	return strings.TrimSpace(string(text))
 }
 
-// job returns a task for the environment.
+// job returns a deploy job for the environment with the given inputs.
 func (s *site) job(with map[string]any) *workers.Job {
 	s.grant++
 	job := workertest.New(s.T, with)

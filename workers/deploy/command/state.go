@@ -22,8 +22,8 @@ import (
 // versions describes what is deployed in an environment.
 type versions struct {
 	Live   driver.Version `json:"artifact"`         // empty if nothing is live
-	Beside driver.Version `json:"beside,omitempty"` // the canary
-	Weight int            `json:"weight,omitempty"` // its percentage of the traffic
+	Beside driver.Version `json:"beside,omitempty"` // the canary version, which runs beside the live one
+	Weight int            `json:"weight,omitempty"` // the canary's percentage of the traffic
 }
 
 // sameTraffic reports whether the same versions get the same traffic. It ignores a
@@ -48,9 +48,9 @@ func (v versions) String() string {
 // envState is this host's record of an environment. It is stored in a file that
 // survives worker restarts.
 type envState struct {
-	Fence    events.Fence `json:"fence"`              // the highest seen
-	Now      *versions    `json:"now,omitempty"`      // nil if unknown
-	Attempts []*attempt   `json:"attempts,omitempty"` // the oldest first
+	Fence    events.Fence `json:"fence"`              // the highest fence seen so far
+	Now      *versions    `json:"now,omitempty"`      // the currently deployed versions; nil if unknown
+	Attempts []*attempt   `json:"attempts,omitempty"` // recent attempts, oldest first
 
 	path string
 	lock *os.File
@@ -60,19 +60,20 @@ type envState struct {
 type attempt struct {
 	ID     string         `json:"id"`
 	At     time.Time      `json:"at"`
-	Was    *versions      `json:"was,omitempty"` // nil if unknown
+	Was    *versions      `json:"was,omitempty"` // the versions before the attempt; nil if unknown
 	Want   versions       `json:"want"`
-	Result *events.Result `json:"result,omitempty"` // nil until it finishes
+	Result *events.Result `json:"result,omitempty"` // nil until the attempt finishes
 	Files  []string       `json:"files,omitempty"`  // the artifacts that came from the artifact store
 	Undo   bool           `json:"undo,omitempty"`
 	// Exposed means that a command which can affect traffic has started. Reverted
 	// means that its effect had to be reversed.
 	Exposed  bool `json:"exposed,omitempty"`
 	Reverted bool `json:"reverted,omitempty"`
-	Swept    bool `json:"swept,omitempty"` // its worker was killed, and its processes have been stopped
+	Swept    bool `json:"swept,omitempty"` // whether the attempt's processes were stopped after its worker was killed
 }
 
-// maxAttempts is how many attempts are kept. Redeliveries arrive within minutes.
+// maxAttempts is how many attempts the state retains to recognize redelivered tasks.
+// Redeliveries arrive within minutes, so older attempts are not needed.
 const maxAttempts = 100
 
 // lockRetryInterval is the longest delay between attempts to take a held lock.
@@ -182,8 +183,9 @@ func (m *envState) hadFile(artifact string) bool {
 	return slices.ContainsFunc(m.Attempts, func(a *attempt) bool { return slices.Contains(a.Files, artifact) })
 }
 
-// previousVersion returns the version that a live version replaced, if this host deployed it.
-// It does not compare kept names.
+// previousVersion returns the version that the live version replaced, if this host
+// deployed the live version. It ignores the artifacts named in keep when it compares
+// versions.
 func (m *envState) previousVersion(live driver.Version, keep []string) driver.Version {
 	live = live.Without(keep)
 	for _, a := range slices.Backward(m.Attempts) {

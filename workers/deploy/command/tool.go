@@ -26,7 +26,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// The commands of a target.
+// Actions, one for each command that a target can configure.
 const (
 	actionApply  = "apply"
 	actionShift  = "shift"
@@ -46,9 +46,10 @@ type commandInput struct {
 	Strategy    string       `json:"strategy"`
 	Artifact    string       `json:"artifact"`         // the desired artifact, or "" for none
 	Previous    string       `json:"previous"`         // the artifact that it replaces
-	Weight      *int         `json:"weight,omitempty"` // for shift
+	Weight      *int         `json:"weight,omitempty"` // percentage of the traffic, for the shift command
 	File        string       `json:"file,omitempty"`   // the path of the artifact's content
-	// Artifact, Previous and File by name, for a deployment with named artifacts.
+	// Artifacts and the two fields after it hold Artifact, Previous and File by artifact
+	// name, for a deployment with named artifacts.
 	Artifacts         map[string]string `json:"artifacts,omitempty"`
 	PreviousArtifacts map[string]string `json:"previousArtifacts,omitempty"`
 	Files             map[string]string `json:"files,omitempty"`
@@ -60,12 +61,12 @@ type commandInput struct {
 // commandOutput is the JSON that a command may print as its last line.
 type commandOutput struct {
 	versions
-	Known     bool            `json:"-"`         // whether it names an artifact
-	Artifacts json.RawMessage `json:"artifacts"` // see parseOutput
+	Known     bool            `json:"-"`         // whether the output names an artifact
+	Artifacts json.RawMessage `json:"artifacts"` // artifacts by name; decoded by parseOutput
 	Previous  *driver.Version `json:"previous"`
 	URL       string          `json:"url"`
 	Instances int             `json:"instances"`
-	Changed   *bool           `json:"changed"` // false: it failed before it changed anything
+	Changed   *bool           `json:"changed"` // false if the command failed before it changed anything
 }
 
 // tool runs a target's commands for one task.
@@ -122,7 +123,7 @@ func (x *change) fetch(ctx context.Context, artifact string) error {
 	}
 	err = x.from.Get(ctx, artifact, f)
 	err = errors.Join(err, f.Close())
-	if errors.Is(err, workers.ErrNoArtifact) { // it is stored elsewhere, and the commands know where
+	if errors.Is(err, workers.ErrNoArtifact) { // the artifact is stored elsewhere, and the commands fetch it themselves
 		return os.Remove(path)
 	}
 	if err != nil {
@@ -152,7 +153,7 @@ func (t *tool) run(ctx context.Context, action string, command []string, version
 	var last proc.LastLine
 	out := io.MultiWriter(job.Stdout, &tail, &last)
 	if action == actionStatus {
-		out = io.MultiWriter(&tail, &last) // status runs often, and its output is meant for the worker
+		out = io.MultiWriter(&tail, &last) // keep the output of status out of the task log, because it runs often and is only parsed
 	} else {
 		t.to.Note("running " + strings.Join(command, " "))
 		if len(version) == 0 {
@@ -209,9 +210,10 @@ func commandFailure(action string, err error, tail *proc.Tail) error {
 	return &deploy.Failure{Code: e.Code, Message: action + ": " + e.Message}
 }
 
-// parseOutput parses the JSON object on a command's last line. For commands other than
-// status, that line may not be meant for the worker. Without named artifacts, artifact
-// takes precedence over artifacts, which a command may print for its own reasons.
+// parseOutput parses the JSON object on the last line of a command's output. For
+// commands other than status, that line may not be meant for the worker. If the
+// deployment has no named artifacts, the "artifact" key takes precedence over
+// "artifacts", which a command may print for its own reasons.
 func parseOutput(object map[string]any, named bool) (s commandOutput, err error) {
 	text, err := json.Marshal(object)
 	if err == nil {

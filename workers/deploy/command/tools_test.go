@@ -70,7 +70,7 @@ func example(t *testing.T, heading string, standIns map[string]string) *site {
 			t.Fatal(err)
 		}
 	}
-	if out, err := exec.Command("cp", "-R", written+"/.", s.work).CombinedOutput(); err != nil { // files that were just written may be busy
+	if out, err := exec.Command("cp", "-R", written+"/.", s.work).CombinedOutput(); err != nil { // copy with cp, because executing files that this process wrote can fail with ETXTBSY
 		t.Fatalf("%v %s", err, out)
 	}
 	env, _ := s.target["env"].(map[string]any)
@@ -102,7 +102,7 @@ func (s *site) deployAndRollBack(first, second, bad string) {
 	}
 }
 
-var v3 = "shop@sha256:" + strings.Repeat("3", 64) // never becomes healthy
+var v3 = "shop@sha256:" + strings.Repeat("3", 64) // an image that never becomes healthy
 
 func TestExampleSSH(t *testing.T) {
 	sleep, err := exec.LookPath("sleep")
@@ -220,7 +220,7 @@ case "$command $*" in
 "get-function-configuration --qualifier "*" --query Description --output text") cat "versions/$2" ;;
 *) usage "$command" "$@" ;;
 esac`})
-	for name, text := range map[string]string{"alias": `{"Name": "live", "FunctionVersion": "1"}`, "versions/1": ""} { // the function was created manually
+	for name, text := range map[string]string{"alias": `{"Name": "live", "FunctionVersion": "1"}`, "versions/1": ""} { // simulate a function that was created manually
 		file := filepath.Join(s.dir, name)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(text+"\n"), 0o600)); err != nil {
 			t.Fatal(err)

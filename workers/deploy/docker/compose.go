@@ -145,7 +145,7 @@ func (s *composeStack) Settle(ctx context.Context, r deploy.Request, to deploy.R
 			m = known
 		}
 	}
-	if n := len(marks); n == 0 || marks[n-1].fence.Before(r.Fence) { // fence off the lost worker
+	if n := len(marks); n == 0 || marks[n-1].fence.Before(r.Fence) { // record the fence, so that the lost worker can make no more changes
 		m.fence = r.Fence
 		if err := s.saveAttempt(ctx, m); err != nil {
 			return driver.Unknown(ctx, "target_unavailable", err.Error())

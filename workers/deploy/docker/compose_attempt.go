@@ -31,7 +31,7 @@ type attemptRecord struct {
 type servicePlan struct {
 	Replaces []string          `json:"replaces,omitempty"`
 	Drops    []string          `json:"drops,omitempty"`
-	Keeps    []string          `json:"keeps,omitempty"`  // the services of kept artifacts; their containers are not touched
+	Keeps    []string          `json:"keeps,omitempty"`  // services whose artifacts are in Request.Keep; their containers are not touched
 	Before   map[string]string `json:"before,omitempty"` // by service, the short ID of a container from before the attempt
 }
 
@@ -48,7 +48,7 @@ const (
 	labelOperation    = "penstock.does"
 	labelPrevious     = "penstock.previous"
 	labelPlan         = "penstock.plan"
-	labelPrimary      = "penstock.primary" // the artifact of the attempt; a container has its own in labelArtifact
+	labelPrimary      = "penstock.primary" // the attempt's primary artifact; each container's own artifact is in labelArtifact
 	labelArtifactName = "penstock.name"
 
 	roleAttempt = "attempt"
@@ -58,14 +58,14 @@ const (
 func (m attemptRecord) addToLabels(labels map[string]string) map[string]string {
 	labels[labelAttempt], labels[labelFence], labels[labelOperation] = m.attempt, fmt.Sprintf("%d.%d", m.fence.Grant, m.fence.Version), m.operation
 	labels[labelArtifact], labels[labelPrevious] = m.artifact, m.previous
-	text, _ := json.Marshal(m.plan) // strings always encode
+	text, _ := json.Marshal(m.plan) // encoding strings cannot fail
 	labels[labelPlan], labels[labelPrimary] = string(text), m.artifact
 	return labels
 }
 
 func recordFromLabels(labels map[string]string) attemptRecord {
 	m := attemptRecord{attempt: labels[labelAttempt], operation: labels[labelOperation], artifact: cmp.Or(labels[labelPrimary], labels[labelArtifact]), previous: labels[labelPrevious]}
-	_ = json.Unmarshal([]byte(labels[labelPlan]), &m.plan) // earlier releases wrote none
+	_ = json.Unmarshal([]byte(labels[labelPlan]), &m.plan) // earlier releases did not write this label
 	fmt.Sscanf(labels[labelFence], "%d.%d", &m.fence.Grant, &m.fence.Version)
 	return m
 }
@@ -118,7 +118,7 @@ func (s *composeStack) saveAttempt(ctx context.Context, m attemptRecord) error {
 	volumes, err := s.engine.VolumeList(ctx, client.VolumeListOptions{Filters: s.roleFilter(roleAttempt)})
 	for _, v := range volumes.Items {
 		if recordFromLabels(v.Labels).fence.Before(m.fence) {
-			s.engine.VolumeRemove(ctx, v.Name, client.VolumeRemoveOptions{}) // on failure, the next attempt retries
+			s.engine.VolumeRemove(ctx, v.Name, client.VolumeRemoveOptions{}) // ignore errors, because the next attempt retries the removal
 		}
 	}
 	return errors.Join(err, s.checkFence(ctx, m.fence)) // another attempt may have started concurrently

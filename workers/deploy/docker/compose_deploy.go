@@ -38,7 +38,7 @@ type stackDeployment struct {
 	request           deploy.Request
 	record            attemptRecord
 	previous, desired serviceSet
-	kept              serviceSet // the services of kept artifacts, as they were found
+	kept              serviceSet // the services whose artifacts are in Request.Keep, as they were before the deployment
 	artifacts         workers.Artifacts
 	reporter          deploy.Reporter
 	composeCommand    []string // docker compose, or docker-compose
@@ -51,7 +51,7 @@ func (c *stackDeployment) execute(ctx context.Context) events.Result {
 	r, p := c.request, c.record.plan
 	done := events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": r.Artifact, "previous": c.record.previous}}
 	switch {
-	case r.Undo == "", r.Removes() && len(c.previous) == 0: // there may be other services
+	case r.Undo == "", r.Removes() && len(c.previous) == 0: // proceed even if no deployed service is left to remove, because the stack may have other services
 	case !r.Removes() && len(p.Replaces)+len(p.Drops) == 0:
 		c.reporter.Note("nothing to roll back: the previous version is already live")
 		return done
@@ -219,15 +219,15 @@ func (c *stackDeployment) reconcile(ctx context.Context, want serviceSet, artifa
 		if c.record.keepsService(service) {
 			continue
 		}
-		if slices.Contains(c.record.plan.Replaces, service) || now[service].containerID != s.containerID { // a change to the Compose file also recreates it
+		if slices.Contains(c.record.plan.Replaces, service) || now[service].containerID != s.containerID { // a change to the Compose file can also recreate a service's container
 			attempts[service] = s.labels[labelAttempt]
 		}
 	}
 	return c.waitHealthy(ctx, attempts, c.effectiveSettings(c.request))
 }
 
-// composeUp runs docker compose up. It skips services that are kept or have no
-// artifact yet.
+// composeUp runs docker compose up. It skips the services whose artifacts are in
+// Request.Keep and those that have no artifact yet.
 func (c *stackDeployment) composeUp(ctx context.Context, request deploy.Request, want serviceSet) error {
 	overrides := map[string]any{}
 	for service, s := range want {

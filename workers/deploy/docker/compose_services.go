@@ -119,8 +119,8 @@ func (c config) requestedServices(r deploy.Request) (serviceSet, error) {
 
 // planServices computes the desired services and the attempt's record. A service
 // whose artifact is unchanged keeps its containers, unless this is a restart or no
-// artifact changes. The services of kept artifacts are not even started, because the
-// task may lack their secrets.
+// artifact changes. Services whose artifacts are in Request.Keep are not even
+// started, because the task may lack their secrets.
 func (c *stackDeployment) planServices() error {
 	r := c.request
 	c.record = attemptRecord{attempt: r.Attempt, fence: r.Fence, operation: operationDeploy, artifact: r.Artifact, previous: c.previous.newestLabels()[labelArtifact], plan: servicePlan{Before: map[string]string{}}}

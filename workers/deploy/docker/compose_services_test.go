@@ -19,12 +19,12 @@ func TestCompose_NamedArtifacts(t *testing.T) {
 	target := newComposeTarget(t, d, "placeholder")
 	target["services"] = map[string]any{"web": "shop", "worker": "neighbour"}
 	delete(target, "service")
-	if text, err := os.ReadFile(target["compose"].(string)); err == nil { // the placeholder must never be pulled from a real registry
+	if text, err := os.ReadFile(target["compose"].(string)); err == nil { // point the placeholder images at a closed port, so that they are never pulled from a real registry
 		writeFile(t, strings.NewReplacer("image: placeholder", "image: 127.0.0.1:1/none", "image: shop", "image: 127.0.0.1:1/none").Replace(string(text)), target["compose"].(string))
 	}
 	s := openStack(t, d, target)
 	var grant int64
-	request := func(worker string) deploy.Request { // the task's artifact never changes
+	request := func(worker string) deploy.Request { // only the worker artifact varies; the primary artifact is always v1
 		grant++
 		r := newStackRequest(grant, v1, target)
 		r.Run, r.Artifacts = fmt.Sprint("r-", grant), map[string]string{"web": v1}

@@ -73,7 +73,7 @@ func moveToRegistry(t *testing.T, c *client.Client, artifact string) string {
 	if _, err := c.ImageTag(t.Context(), client.ImageTagOptions{Source: digestOf(artifact), Target: name}); err != nil {
 		t.Fatal(err)
 	}
-	push, err := c.ImagePush(t.Context(), name, client.ImagePushOptions{RegistryAuth: "e30="}) // empty credentials
+	push, err := c.ImagePush(t.Context(), name, client.ImagePushOptions{RegistryAuth: "e30="}) // the test registry needs no credentials
 	if err == nil {
 		err = push.Wait(t.Context())
 	}

@@ -135,7 +135,7 @@ func (e endpoint) newClient() (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	if helper != nil { // ssh
+	if helper != nil { // only ssh:// hosts have a connection helper
 		return client.New(client.WithHTTPClient(&http.Client{Transport: &http.Transport{DialContext: helper.Dialer}}), client.WithHost(helper.Host), client.WithDialContext(helper.Dialer))
 	}
 	opts := []client.Opt{client.WithHost(e.host)}

@@ -132,7 +132,7 @@ type supervisorSpec struct {
 }
 
 func (s supervisorSpec) digest() string {
-	text, _ := json.Marshal(s) // strings and numbers always encode
+	text, _ := json.Marshal(s) // encoding strings and numbers cannot fail
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:8])
 }
@@ -232,7 +232,7 @@ func (s *dockerHost) replaceSupervisor(ctx context.Context, old *container.Inspe
 		return err
 	}
 	next := s.resourceName() + "-next"
-	if err := removeContainer(ctx, s.engine, next); err != nil { // left over if a worker died during a replacement
+	if err := removeContainer(ctx, s.engine, next); err != nil { // remove any container left by a worker that died during a replacement
 		return err
 	}
 	chosen := want.Port
@@ -278,7 +278,7 @@ func (s *dockerHost) describePortOwner(ctx context.Context, port int) string {
 
 // swapContainers stops the old container and starts container id.
 func (s *dockerHost) swapContainers(ctx context.Context, old *container.InspectResponse, id string) error {
-	ctx = context.WithoutCancel(ctx) // a cancellation must not leave both stopped
+	ctx = context.WithoutCancel(ctx) // a cancellation must not leave both containers stopped
 	if old != nil {
 		if _, err := s.engine.ContainerStop(ctx, old.ID, client.ContainerStopOptions{}); err != nil {
 			return err

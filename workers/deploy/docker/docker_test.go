@@ -27,7 +27,8 @@ func (q testReporter) Progress(line string) { q.Log(line) }
 func (q testReporter) Note(line string)     { q.Log(line) }
 func (q testReporter) Output(text string)   { q.Log(text) }
 
-// newRequest returns a request to deploy to "shop" under a grant.
+// newRequest returns a request to deploy an artifact to the environment "shop" with
+// the given lock grant number.
 func newRequest(grant int64, artifact string, target map[string]any) deploy.Request {
 	return deploy.Request{Attempt: fmt.Sprint("task-", grant), Run: "r-1", Environment: "shop", Fence: events.Fence{Grant: grant, Version: 1},
 		Strategy: "blue-green", Artifact: artifact, Target: target}
@@ -93,7 +94,7 @@ func TestDeploy_SurvivesRestarts(t *testing.T) {
 		t.Errorf("after the supervisor was killed there are %+v, not %s", list, before)
 	}
 
-	target["bind"] = "127.0.0.2" // forces a new supervisor
+	target["bind"] = "127.0.0.2" // changing the bind address forces a new supervisor container
 	moved := d.newHostGroup("shop", config{Bind: "127.0.0.2"}, false)
 	defer moved.close()
 	if _, err := moved[0].deployer.Status(t.Context(), deploy.Request{Environment: "shop"}); err != nil {

@@ -67,7 +67,7 @@ func (d *Driver) Down(ctx context.Context) error {
 		environments[x.Labels[labelEnvironment]] = true
 		errs = append(errs, (&composeStack{&dockerHost{envScope: envScope{owner, x.Labels[labelEnvironment]}, engine: c}}).tearDown(ctx))
 	}
-	for _, role := range []string{roleSupervisor, roleInstance} { // supervisors first, or they would restart instances
+	for _, role := range []string{roleSupervisor, roleInstance} { // remove the supervisors first, or they would restart the instances
 		list, err := c.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: ours.Clone().Add("label", labelRole+"="+role)})
 		errs = append(errs, err)
 		for _, x := range list.Items {
@@ -110,6 +110,6 @@ func removeContainer(ctx context.Context, c *client.Client, id string) error {
 		if !cerrdefs.IsConflict(err) || ctx.Err() != nil {
 			return err
 		}
-		time.Sleep(50 * time.Millisecond) // removal is already in progress
+		time.Sleep(50 * time.Millisecond) // wait for the removal that is already in progress
 	}
 }

@@ -84,7 +84,7 @@ func (f hostGroup) deploy(ctx context.Context, r deploy.Request, from workers.Ar
 	var done []events.Result
 	before := make([]local.State, len(f))
 	for i, m := range f {
-		if r.Step > 0 && i < len(f)-1 { // the result does not include the previous weight
+		if r.Step > 0 && i < len(f)-1 { // save the host's state for a rollback, because a result does not include the previous canary weight
 			var err error
 			if before[i], err = m.deployer.Status(ctx, r); err != nil {
 				why := driver.Untouched(ctx, driver.Unavailable(fmt.Errorf("cannot read the host's state: %w", err)))
@@ -123,7 +123,8 @@ func (f hostGroup) prefetchArtifact(ctx context.Context, r deploy.Request, from 
 	return failure, true
 }
 
-// takesTraffic reports whether a host that has completed r sends traffic to it.
+// takesTraffic reports whether the version that r deploys receives traffic once a
+// host has completed r.
 func takesTraffic(r deploy.Request) bool { return r.Step == 0 || r.Weight > 0 }
 
 // rollBack rolls back r on the hosts that completed it, after another host failed
@@ -186,7 +187,7 @@ func (f hostGroup) resolveAttempt(ctx context.Context, r deploy.Request, to depl
 		return driver.WithServed(failed[max(0, unsure)], slices.ContainsFunc(failed, driver.Served))
 	}
 	if r.Job != nil {
-		r, _ = r.Lost() // a host has accepted these inputs
+		r, _ = r.Lost() // Lost cannot fail, because a host has already accepted these inputs
 	}
 	return driver.WithServed(events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "half_deployed",
 		Message: fmt.Sprintf("deployed to %d of %d hosts, but not to %s; deploy again or roll back", len(done), len(f), where)}}, takesTraffic(r))

@@ -98,7 +98,7 @@ func pruneSupervisorImages(ctx context.Context, c *client.Client, tag string) er
 	for _, image := range list.Items {
 		for _, t := range image.RepoTags {
 			if t != tag {
-				c.ImageRemove(ctx, t, client.ImageRemoveOptions{PruneChildren: true}) // fails if the image is in use
+				c.ImageRemove(ctx, t, client.ImageRemoveOptions{PruneChildren: true}) // ignore the error for an image that is still in use
 			}
 		}
 	}
@@ -116,7 +116,7 @@ func sharedLibraries(path string) (map[string]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the executable is dynamically linked and ldd cannot list its libraries (%w); build it with CGO_ENABLED=0", err)
 	}
-	for line := range strings.Lines(string(out)) { // "libc.so.6 => /lib/libc.so.6 (0x…)", "/lib64/ld-linux.so.2 (0x…)"
+	for line := range strings.Lines(string(out)) { // lines look like "libc.so.6 => /lib/libc.so.6 (0x…)" or "/lib64/ld-linux.so.2 (0x…)"
 		for _, field := range strings.Fields(line) {
 			if filepath.IsAbs(field) {
 				files[field] = field

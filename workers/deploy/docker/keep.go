@@ -14,9 +14,9 @@ import (
 // labelOneOff is "True" on a container created by docker compose run.
 const labelOneOff = "com.docker.compose.oneoff"
 
-// findKeptServices returns the services of kept artifacts that have a container,
-// including one that was created manually. Each has the image that it currently
-// runs.
+// findKeptServices returns the services whose artifacts are in Request.Keep and that
+// have a container, even one that was created manually. Each service has the image
+// that it currently runs.
 func (c *stackDeployment) findKeptServices(ctx context.Context) (serviceSet, error) {
 	if len(c.request.Keep) == 0 {
 		return nil, nil
@@ -37,7 +37,7 @@ func (c *stackDeployment) findKeptServices(ctx context.Context) (serviceSet, err
 		}
 		x := own[max(0, slices.IndexFunc(own, func(x container.InspectResponse) bool { return x.State.Running }))]
 		s := deployedService{artifactName: name, artifact: x.Image, image: x.Image, containerID: shortID(x)}
-		if found, err := c.engine.ImageInspect(ctx, x.Config.Image); err == nil && found.ID == x.Image { // a tag may have moved
+		if found, err := c.engine.ImageInspect(ctx, x.Config.Image); err == nil && found.ID == x.Image { // use the image name only if it still resolves to the running image, because a tag can move
 			s.image = x.Config.Image
 		}
 		if strings.Contains(s.image, "@") {

@@ -149,7 +149,7 @@ func (s envScope) pruneImages(ctx context.Context, c *client.Client, inUse []str
 		errs = append(errs, err)
 		if err == nil && len(o.RepoTags) == 1 { // the image has no other tag
 			for _, digest := range o.RepoDigests {
-				c.ImageRemove(ctx, digest, client.ImageRemoveOptions{PruneChildren: true}) // fails if a container uses the image
+				c.ImageRemove(ctx, digest, client.ImageRemoveOptions{PruneChildren: true}) // ignore the error for an image that a container still uses
 			}
 		}
 	}

@@ -21,7 +21,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// The test runs its own private registry.
+// Images must be pulled with the worker's registry credentials. The test runs its
+// own private registry.
 func TestPull_UsesWorkerCredentials(t *testing.T) {
 	c := requireDocker(t)
 	d := newTestDriver(t)
@@ -62,7 +63,7 @@ func TestPull_UsesWorkerCredentials(t *testing.T) {
 	if r := d.Deploy(t.Context(), newRequest(2, gone, nil), nil, testReporter{t}); r.Error == nil || !strings.Contains(r.Error.Message, "rebuild it") {
 		t.Errorf("an image that is not there: %+v %+v", r, r.Error)
 	}
-	r = d.Deploy(t.Context(), newRequest(3, ref.String(), nil), nil, testReporter{t}) // the image has no executable
+	r = d.Deploy(t.Context(), newRequest(3, ref.String(), nil), nil, testReporter{t}) // the pull succeeds, but the start fails because the image has no executable
 	if r.Error == nil || r.Error.Code != "start_failed" {
 		t.Errorf("with a login: %+v %+v", r, r.Error)
 	}

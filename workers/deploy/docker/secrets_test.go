@@ -103,7 +103,7 @@ func assertNotOnDisk(t *testing.T, c *client.Client, secret string, containers .
 		nowhere("docker inspect", bytes.NewReader(found.Raw), err)
 		files, err := c.ContainerExport(t.Context(), id, client.ContainerExportOptions{})
 		nowhere("the container's disk", files, err)
-		_ = filepath.WalkDir(filepath.Dir(found.Container.LogPath), func(path string, e fs.DirEntry, err error) error { // only works if the engine is local
+		_ = filepath.WalkDir(filepath.Dir(found.Container.LogPath), func(path string, e fs.DirEntry, err error) error { // the log files are visible only if the Docker engine is local
 			if err == nil && e.Type().IsRegular() {
 				text, err := os.ReadFile(path)
 				if err == nil && bytes.Contains(text, []byte(secret)) {

@@ -68,7 +68,7 @@ func removeSelf(ctx context.Context, s envScope, engine *client.Client) error {
 		return err
 	}
 	if _, err := engine.NetworkRemove(ctx, s.resourceName(), client.NetworkRemoveOptions{}); err != nil {
-		fmt.Fprintln(os.Stderr, err) // another container uses the network
+		fmt.Fprintln(os.Stderr, err) // only log the error, because another container may still use the network
 	}
 	_, err = engine.ContainerRemove(ctx, id, client.ContainerRemoveOptions{Force: true})
 	return err

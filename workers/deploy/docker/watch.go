@@ -28,7 +28,7 @@ func (d *Driver) newDriftWatcher() *driver.DriftWatcher[trackedEnvironment] {
 		Include:      func(e trackedEnvironment) bool { return e.Installation == d.engine.Info().Installation },
 		Query:        d.queryStatus,
 		ScanInterval: 20 * time.Second,
-		QueryTimeout: 15 * time.Second, // for all hosts of an environment
+		QueryTimeout: 15 * time.Second, // the limit covers all hosts of an environment together
 	}
 }
 
@@ -43,7 +43,8 @@ func (d *Driver) track(r deploy.Request, c config, result events.Result) error {
 	return d.drift.Track(r.Environment, trackedEnvironment{d.engine.Info().Installation, r.Environment, c.hostNames(), r.Secrets, c.Compose})
 }
 
-// Guard periodically checks what is running, for Targets, until ctx is done.
+// Guard periodically checks what is running in each tracked environment, until ctx
+// is done. Targets returns the results.
 func (d *Driver) Guard(ctx context.Context) { d.drift.Run(ctx) }
 
 // queryStatus sums the status of an environment over its hosts.
@@ -107,7 +108,7 @@ func (f hostGroup) readOutput(ctx context.Context, q events.ReadDeployed) (all e
 		}
 		all.Chunks, after[m.name] = append(all.Chunks, out.Chunks...), out.Next
 	}
-	next, _ := json.Marshal(after) // strings always encode
+	next, _ := json.Marshal(after) // encoding strings cannot fail
 	all.Next = string(next)
 	return all, true
 }

@@ -16,7 +16,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/gitsrc"
 )
 
-// change is one deployment.
+// change holds the state of one deployment, which commits new values to a Git
+// repository.
 type change struct {
 	config
 	editYAML  func(file []byte, path string, change func(value string) (string, error)) ([]byte, error) // see Options
@@ -25,8 +26,8 @@ type change struct {
 	request   deploy.Request
 	to        deploy.Reporter
 	branch    *gitsrc.Branch
-	locations []place // what the deployment sets
-	kept      []place // what it leaves unchanged
+	locations []place // the values that the deployment sets
+	kept      []place // the values that the deployment leaves unchanged
 }
 
 // Deploy implements driver.Environment. It ends with the new value on the branch and
@@ -97,10 +98,11 @@ func (x *change) finish(ctx context.Context, m commitRecord) events.Result {
 		lost := &deploy.Failure{Code: "worker_lost", Message: "an earlier worker did not finish the deployment, and none of its changes remain", Retryable: true}
 		return driver.WithServed(driver.Untouched(ctx, lost), m.Reverts != revertsNothing)
 	}
-	return driver.WithServed(x.awaitOrRevert(ctx, m), m.Commit != "") // the environment follows the branch
+	return driver.WithServed(x.awaitOrRevert(ctx, m), m.Commit != "") // a pushed commit counts as served, because the environment syncs from the branch
 }
 
-// awaitOrRevert waits for the environment, and reverts the commit if that fails.
+// awaitOrRevert waits until the environment runs the commit, and reverts the commit
+// if the wait fails.
 func (x *change) awaitOrRevert(ctx context.Context, m commitRecord) events.Result {
 	err := x.awaitLive(ctx, m)
 	switch {
@@ -108,15 +110,15 @@ func (x *change) awaitOrRevert(ctx context.Context, m commitRecord) events.Resul
 		return x.successResult(ctx, m)
 	case m.Commit == "":
 		return driver.Untouched(ctx, err)
-	case errors.Is(context.Cause(ctx), workers.ErrStopping): // another worker takes over
+	case errors.Is(context.Cause(ctx), workers.ErrStopping): // the worker is shutting down, so leave the commit for another worker to follow up on
 		return driver.Failed(ctx, err)
-	case x.request.Undo != "": // do not return to the version being rolled back
+	case x.request.Undo != "": // a failed rollback must not be reverted, because that would restore the bad version
 		return driver.Unknown(context.WithoutCancel(ctx), codeNotLive, fmt.Sprintf("the previous value was restored in %s, but %v; check the environment, then unlock it", x.fileList(), err))
 	}
 	return x.rollBack(ctx, m, err)
 }
 
-// rollBack reverts a commit after the deployment failed with why.
+// rollBack reverts a commit after the deployment failed with the error why.
 func (x *change) rollBack(ctx context.Context, m commitRecord, why error) events.Result {
 	result := driver.Failed(ctx, why)
 	if ctx.Err() != nil {
@@ -166,7 +168,7 @@ func (x *change) successResult(ctx context.Context, m commitRecord) events.Resul
 	if previous == "" {
 		previous = p.artifactOf(m.Was[p.name])
 	}
-	if previous == "" { // the value has no digest, but the commit that set it may
+	if previous == "" { // the previous value has no digest, so look for one in the commit that set the value
 		all, err := x.readRecords(ctx, time.Time{})
 		if err != nil {
 			x.to.Note("cannot determine the previous version: " + err.Error())

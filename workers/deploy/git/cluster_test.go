@@ -45,14 +45,14 @@ func undone(r events.Result) bool { return r.Facts[deploy.FactUndone] == true }
 // cluster is a fake environment that follows a branch of a bare repository.
 type cluster struct {
 	*testing.T
-	people *workertest.Repo // other users, who also push to it
+	people *workertest.Repo // a clone through which other users push to the repository
 	bare   string
 	target map[string]any
 	driver *git.Driver
 	memory string
 	grant  atomic.Int64
-	stuck  atomic.Bool // it has stopped syncing
-	url    string      // reports what it runs
+	stuck  atomic.Bool // whether the cluster has stopped syncing
+	url    string      // URL that reports what the cluster runs
 }
 
 func newCluster(t *testing.T, files map[string]string, initArgs ...string) *cluster {
@@ -77,7 +77,7 @@ func newCluster(t *testing.T, files map[string]string, initArgs ...string) *clus
 	return c
 }
 
-// restart starts the worker again.
+// restart simulates a restart of the worker.
 func (c *cluster) restart() {
 	c.driver = git.New(git.Options{Dir: c.memory, Edit: parse.Replace, Commands: true})
 	c.driver.Greet(events.ServerInfo{Installation: "acme", HTTP: "https://penstock.acme.example"})

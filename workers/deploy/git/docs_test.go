@@ -60,8 +60,8 @@ func TestTheExamplesDeploy(t *testing.T) {
 	}
 }
 
-// kubectl creates a stand-in that accepts the manual's command lines, and returns its
-// directory.
+// kubectl creates a fake kubectl program that accepts the command lines in the
+// manual, and returns the directory that contains it.
 func (c *cluster) kubectl() string {
 	dir := c.TempDir()
 	script := `#!/bin/sh

@@ -13,7 +13,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
-// knownProviders maps hosts to their Git provider, which then need not be configured.
+// knownProviders maps well-known hosts to their Git provider, so that targets on
+// those hosts do not have to configure one.
 var knownProviders = map[string]string{"github.com": forgeapi.GitHub, "gitlab.com": forgeapi.GitLab, "bitbucket.org": forgeapi.Bitbucket, "codeberg.org": forgeapi.Gitea}
 
 // mergeRequestAPI returns a client for the repository's merge requests.

@@ -22,9 +22,9 @@ type fakeGitHub struct {
 	mux     *http.ServeMux
 	mu      sync.Mutex
 	pulls   []*pull
-	// onPoll is called when the worker polls an open request.
+	// onPoll is called when the worker polls an open merge request.
 	onPoll func(p *pull)
-	fail   func(w http.ResponseWriter, r *http.Request) bool // may respond instead of the normal handler
+	fail   func(w http.ResponseWriter, r *http.Request) bool // if set, may send a response in place of the normal handler
 }
 
 type pull struct {
@@ -139,10 +139,11 @@ func (f *fakeGitHub) hasBranch(branch string) bool {
 	return f.git("for-each-ref", "refs/heads/"+branch) != ""
 }
 
-// mergeAsIs merges a request with a merge commit.
+// mergeAsIs merges a merge request with a merge commit, which preserves its commits.
 func (f *fakeGitHub) mergeAsIs(p *pull) { f.merge(p, "--no-ff") }
 
-// merge merges a request as a user would, at the current time.
+// merge merges a merge request as a user would, at the current time. how is the
+// option for git merge, such as --squash.
 func (f *fakeGitHub) merge(p *pull, how string) {
 	today := func(args ...string) {
 		f.people.Git(append([]string{"-c", "alias.today=!GIT_AUTHOR_DATE= GIT_COMMITTER_DATE= git", "today"}, args...)...)
@@ -157,8 +158,8 @@ func (f *fakeGitHub) merge(p *pull, how string) {
 	p.state = "merged"
 }
 
-// wantCleanedUp checks the number of requests, and that none is open and no branch is
-// left.
+// wantCleanedUp checks that the given number of merge requests were opened, that
+// none is still open, and that their branches were deleted.
 func (f *fakeGitHub) wantCleanedUp(requests int) {
 	f.Helper()
 	if len(f.pulls) != requests {

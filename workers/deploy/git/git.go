@@ -29,10 +29,10 @@ type Options struct {
 	// Edit returns the YAML file with each value at path replaced by change, and nothing
 	// else modified. parse.Replace implements it. Required.
 	Edit func(file []byte, path string, change func(value string) (string, error)) ([]byte, error)
-	// Dir stores the list of deployed environments, for Targets. If it is empty, they are
-	// not tracked.
+	// Dir is the directory that records the deployed environments, which Targets
+	// reports. If Dir is empty, environments are not tracked.
 	Dir string
-	// Commands allows targets to use a command as their live check.
+	// Commands allows a target to run a command to check that a deployment is live.
 	Commands bool
 }
 
@@ -41,7 +41,8 @@ type Driver struct{ frame }
 
 type frame = driver.Frame
 
-// New returns a Driver. It deploys nothing until Greet is called.
+// New returns a Driver. Deployments wait until Greet has passed it the engine's
+// server info.
 func New(opt Options) *Driver {
 	client := address.NewClient(func(ip netip.Addr) error {
 		if address.Metadata(ip) {
@@ -67,8 +68,8 @@ func New(opt Options) *Driver {
 // Close implements driver.Environment.
 func (x *change) Close() {}
 
-// Running implements driver.Environment. It reports the artifact in the file, and
-// whether the environment runs it.
+// Running implements driver.Environment. It reports the artifact that the YAML file
+// on the branch names, and whether the environment runs that artifact.
 func (x *change) Running(ctx context.Context) (info events.TargetInfo, err error) {
 	info.Instances, info.Healthy = 1, 1
 	running := driver.Version{}
@@ -95,7 +96,7 @@ func (x *change) Running(ctx context.Context) (info events.TargetInfo, err error
 	return info, nil
 }
 
-// currentValue returns the value that the branch has at a location.
+// currentValue returns the value at location p on the tip of the branch.
 func (x *change) currentValue(ctx context.Context, p place) (string, error) {
 	file, err := x.branch.File(ctx, p.File)
 	if err != nil {
@@ -105,8 +106,8 @@ func (x *change) currentValue(ctx context.Context, p place) (string, error) {
 	return is, err
 }
 
-// resolveArtifact returns the artifact that a value at a location represents, or the
-// value itself if that is unknown.
+// resolveArtifact returns the artifact that the value at location p refers to. If
+// the artifact cannot be determined, it returns the value itself.
 func (x *change) resolveArtifact(ctx context.Context, p place, value string) (string, error) {
 	if artifact := p.artifactOf(value); artifact != "" {
 		return artifact, nil
@@ -115,7 +116,7 @@ func (x *change) resolveArtifact(ctx context.Context, p place, value string) (st
 		return p.artifact, nil
 	}
 	since := x.historyStart()
-	if p.Value != "" || slices.Contains(x.request.Keep, p.name) { // the deployment that set it may be much older than this one
+	if p.Value != "" || slices.Contains(x.request.Keep, p.name) { // search the whole history, because a much older deployment may have set the value
 		since = time.Time{}
 	}
 	all, err := x.readRecords(ctx, since)

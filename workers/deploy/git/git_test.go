@@ -153,7 +153,7 @@ func TestFailedLiveCheckRevertsCommit(t *testing.T) {
 
 func TestPushWithLostResponseIsNotRepeated(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization})
-	c.hook("post-receive", `kill -9 "$PPID"`) // kills the server side of this push
+	c.hook("post-receive", `kill -9 "$PPID"`) // kill the server process after it accepts the push, so that the response is lost
 	c.mustDo(deployInputs(v1))
 	if c.commits() != "2" {
 		t.Error(c.git("log", "main"))
@@ -208,7 +208,7 @@ func TestTargets_ReportsValueInFile(t *testing.T) {
 	sees(v1, 1)
 	c.push(map[string]string{file: strings.Replace(before, "sha256:0", v2[27:], 1) + "\n"})
 	sees(v2, 1)
-	if res, err := http.Get(c.url); err != nil { // let it sync once, then stop syncing
+	if res, err := http.Get(c.url); err != nil { // this request makes the fake cluster sync with the branch
 		t.Fatal(err)
 	} else {
 		res.Body.Close()

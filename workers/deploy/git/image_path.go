@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
-// anyImage is the path to all images in a manifest.
+// anyImage is the YAML path that matches every image field in a manifest.
 const anyImage = "..image"
 
 // place is the location of one artifact's value on the branch.
@@ -21,13 +21,13 @@ type place struct {
 	Value string `json:"value,omitempty"`
 	Live  *live  `json:"live,omitempty"`
 
-	name     string // its key under artifacts; "" for the target's top-level location
+	name     string // the artifact's key under artifacts; "" for the target's top-level location
 	artifact string // the desired artifact; "" if a rollback removes it
-	image    string // the name of the image that belongs there; "" for a file
+	image    string // the image name that is expected at this location; "" if the artifact is a file
 }
 
-// locationFor returns the location of a name, for an artifact that replaces or is
-// replaced by other.
+// locationFor returns the location of the artifact with the given name. If artifact
+// is empty, the image name is taken from other, the artifact being rolled back.
 func (c config) locationFor(name, artifact, other string) place {
 	p := place{At: c.At, Value: c.Value}
 	if name != "" {
@@ -58,7 +58,8 @@ func (c config) locationsOf(r deploy.Request) (places []place) {
 	return places
 }
 
-// keptLocations returns the locations of the names that r keeps.
+// keptLocations returns the locations of the named artifacts that r leaves
+// unchanged.
 func (c config) keptLocations(r deploy.Request) (places []place) {
 	for _, name := range r.Keep {
 		if _, ok := c.Artifacts[name]; ok {
@@ -68,7 +69,8 @@ func (c config) keptLocations(r deploy.Request) (places []place) {
 	return places
 }
 
-// primary returns the location of the artifact that the result reports.
+// primary returns the location of the main artifact, which is the one reported in
+// the task's result.
 func (x *change) primary() place {
 	name := ""
 	if len(x.Artifacts) > 0 {
@@ -77,7 +79,8 @@ func (x *change) primary() place {
 	return x.locationFor(name, x.request.Artifact, x.request.Undo)
 }
 
-// paths returns the candidate paths of the value, most specific first.
+// paths returns the YAML paths at which the location's value may be found, most
+// specific first.
 func (p place) paths() ([]string, error) {
 	if p.At != "" {
 		return []string{p.At}, nil
@@ -87,15 +90,17 @@ func (p place) paths() ([]string, error) {
 		return nil, p.noValueError("cannot infer which value to set because the artifact is not an image")
 	}
 	return []string{
-		"images[newName=" + name + "].digest", "images[name=" + name + "].digest", // of a Kustomization
+		"images[newName=" + name + "].digest", "images[name=" + name + "].digest", // image entries in a Kustomization
 		"images[name=" + name[strings.LastIndexByte(name, '/')+1:] + "].digest", anyImage,
 	}, nil
 }
 
-// setter returns the new value for a path of a location, given the current one.
+// setter returns the new value for a YAML path of location p, given the current
+// value was.
 type setter func(p place, path, was string) (string, error)
 
-// keepValue is a setter that changes nothing, for reading values.
+// keepValue is a setter that returns the current value unchanged. It is used to read
+// values.
 func keepValue(_ place, _, was string) (string, error) { return was, nil }
 
 // setValue returns the file with the values at a location replaced. All values that
@@ -133,14 +138,14 @@ func (x *change) setValue(file []byte, p place, to setter) (changed []byte, was,
 	return nil, "", "", x.missingValueError(file, p, paths)
 }
 
-// missingValueError reports that none of the paths exists, or that only the last key is
-// missing.
+// missingValueError returns the error for a file that has none of the YAML paths. If
+// an image entry lacks only its digest field, the error says so.
 func (x *change) missingValueError(file []byte, p place, paths []string) error {
 	for _, path := range paths {
 		above, ok := strings.CutSuffix(path, "].digest")
 		there := false
 		if ok {
-			_, _ = x.editYAML(file, above+"].name", func(name string) (string, error) { there = true; return name, nil }) // the same path was parsed before
+			_, _ = x.editYAML(file, above+"].name", func(name string) (string, error) { there = true; return name, nil }) // the error is ignored because an equivalent path was already parsed
 		}
 		if there {
 			return &deploy.Failure{Code: codeNoValue, Message: fmt.Sprintf("%s: %s] has no digest field; add digest: '' to it", p.File, above)}
@@ -151,7 +156,8 @@ func (x *change) missingValueError(file []byte, p place, paths []string) error {
 
 const codeNoValue = "no_value"
 
-// noValueError reports why the file has no value that can be set.
+// noValueError returns an error that explains why the location has no value that can
+// be set.
 func (p place) noValueError(why string) error {
 	if p.name != "" {
 		why = "artifact " + p.name + ": " + why
@@ -164,7 +170,9 @@ func isDigest(path, value string) bool {
 	return strings.HasPrefix(value, "sha256:") || strings.HasSuffix(path, "igest")
 }
 
-// valueOf is the setter for a location's artifact: its digest, an image, or Value.
+// valueOf is the setter that writes a location's artifact. It returns the expanded
+// Value template if there is one, and otherwise the digest or the full image
+// reference.
 func (x *change) valueOf(p place, path, was string) (string, error) {
 	name, digest := cutImage(p.artifact)
 	switch {

@@ -9,9 +9,10 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
-// planKept logs the kept names that differ from the record, and extends a setter so
-// that one whose value is empty gets the recorded value. A kept name that cannot be
-// read does not stop the deployment.
+// planKept handles the named artifacts that the deployment leaves unchanged. It logs
+// those that have drifted from their recorded version, and wraps the setter so that
+// an empty value is restored to the recorded one. A value that cannot be read does
+// not stop the deployment.
 func (x *change) planKept(ctx context.Context, to setter) setter {
 	for _, p := range x.kept {
 		is, err := x.currentValue(ctx, p)
@@ -40,12 +41,12 @@ func (x *change) planKept(ctx context.Context, to setter) setter {
 		if value, err := x.valueOf(p, path, is); err == nil {
 			return value, nil
 		}
-		return x.lastValue(ctx, p) // an empty value does not show which form it has
+		return x.lastValue(ctx, p) // an empty value does not show whether to write a digest or an image, so reuse the last value
 	}
 }
 
-// lastValue returns the value that the newest deployment of a location's artifact set,
-// or "".
+// lastValue returns the value that was written when the location's artifact was last
+// deployed, or "" if it never was.
 func (x *change) lastValue(ctx context.Context, p place) (string, error) {
 	all, err := x.readRecords(ctx, time.Time{})
 	for _, m := range all {
@@ -56,8 +57,9 @@ func (x *change) lastValue(ctx context.Context, p place) (string, error) {
 	return "", err
 }
 
-// checkKept returns an error if the edited files change a kept value, because a listed
-// name has the same location.
+// checkKept returns an error if the edited files change the value of an artifact
+// that must stay unchanged. That happens when a deployed artifact shares its
+// location.
 func (x *change) checkKept(ctx context.Context, files map[string][]byte) error {
 	for _, p := range x.kept {
 		file, edited := files[p.File]

@@ -22,7 +22,7 @@ func TestKeptName(t *testing.T) {
 	recorded, hotfix := workerImage("a"), workerImage("9")
 	c.mustDo(named(v1, recorded))
 	c.push(map[string]string{workerFile: "image: " + hotfix + "\n"})
-	c.target["live"] = map[string]any{"url": c.url} // it never shows the worker
+	c.target["live"] = map[string]any{"url": c.url} // the live URL never reports the worker artifact
 	for _, step := range []struct {
 		redeploy, web string
 		with          map[string]any
@@ -78,7 +78,7 @@ func TestKeptName_Values(t *testing.T) {
 	}
 	run(named(v1, ""), "v1", "web: v1\nworker: v0")
 	c.push(map[string]string{file: "web: hotfix\nworker: v0\n"})
-	run(keeping("web", named(v1, v1)), "v2", "web: hotfix\nworker: v2") // both names have the same artifact
+	run(keeping("web", named(v1, v1)), "v2", "web: hotfix\nworker: v2") // web and worker have the same artifact
 	added := undoNamed(v1, v1, "")
 	run(keeping("web", added), "v2", "web: hotfix\nworker: v0")
 	c.push(map[string]string{file: "web: ''\nworker: v0\n"})

@@ -20,15 +20,17 @@ import (
 
 const codeNotLive = "not_live"
 
-// defaultLiveTimeout is how long to wait for the environment if the state has no
-// timeout.
+// defaultLiveTimeout is how long to wait for a deployment to go live if the workflow
+// state sets no timeout.
 const defaultLiveTimeout = 30 * time.Minute
 
-// maxLiveCheckDelay is the longest delay between two live checks.
+// maxLiveCheckDelay is the longest delay between two checks of whether a deployment
+// is live.
 const maxLiveCheckDelay = 10 * time.Second
 
-// awaitLive waits until the environment reports that it runs the committed values. It
-// checks the artifacts that changed, or all listed ones if none did.
+// awaitLive waits until the environment reports that it runs the committed values.
+// It checks the artifacts that changed or, if none changed, all artifacts of the
+// deployment.
 func (x *change) awaitLive(ctx context.Context, m commitRecord) error {
 	places := slices.DeleteFunc(slices.Clone(x.locations), func(p place) bool { return m.Was[p.name] == m.Now[p.name] })
 	if len(places) == 0 {
@@ -77,8 +79,8 @@ func (x *change) awaitLive(ctx context.Context, m commitRecord) error {
 	return nil
 }
 
-// newProbe returns a function that runs the live check once for the value at a
-// location.
+// newProbe returns a function that checks once whether the environment runs the
+// value at location p.
 func (x *change) newProbe(ctx context.Context, p place, value, commit string) (func(context.Context) error, error) {
 	variables := x.variables(p, value)
 	variables["PENSTOCK_COMMIT"] = commit

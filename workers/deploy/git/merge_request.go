@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// revertMergeTimeout is how long to wait for a reverting request to be merged.
+	// revertMergeTimeout is how long to wait for the merge of a merge request that
+	// reverts a deployment.
 	revertMergeTimeout = 10 * time.Minute
 	// providerOutageTimeout is how long the Git provider may be unavailable.
 	providerOutageTimeout = 10 * time.Minute
@@ -33,14 +34,14 @@ type handoffError struct{ why error }
 
 func (e *handoffError) Error() string { return e.why.Error() }
 
-// needsMergeRequest reports whether the commit for a record goes through a merge
-// request.
+// needsMergeRequest reports whether the commit described by m must go through a
+// merge request instead of a direct push.
 func (x *change) needsMergeRequest(m commitRecord) bool {
 	return x.MergeRequest != nil && (m.Artifact != "" || x.MergeRequest.Undo != undoPush)
 }
 
-// applyValues sets values on the branch with a push or a merge request. Its results are
-// those of commitAndPush.
+// applyValues sets values on the branch with a push or a merge request. It returns
+// the same results as commitAndPush.
 func (x *change) applyValues(ctx context.Context, m commitRecord, to setter) (commitRecord, error) {
 	if !x.needsMergeRequest(m) {
 		return x.commitAndPush(ctx, m, to)
@@ -66,12 +67,12 @@ type proposal struct {
 	requests        forgeapi.MergeRequests
 	record          commitRecord
 	to              setter
-	sourceBranch    string // the branch that the request merges
-	number          int64  // 0 before it is found or opened
+	sourceBranch    string // the branch to be merged into the target branch
+	number          int64  // the merge request's number; 0 until it is found or opened
 	checkedTip      string // the target branch's tip when sourceBranch was last validated
-	baseTip         string // the tip that sourceBranch was created from
+	baseTip         string // the target branch's tip when sourceBranch was created
 	pushed          string // the commit pushed to sourceBranch
-	autoMergeSet    bool   // the provider will merge it automatically
+	autoMergeSet    bool   // the Git provider will merge the request automatically
 	since           time.Time
 	requestBranches []*gitsrc.Branch // the branches of the environment's merge requests
 	fresh           bool             // all branches have just been fetched
@@ -89,7 +90,7 @@ func (x *change) branchPrefix() string {
 	return "penstock/" + events.Token(x.request.Environment) + "/"
 }
 
-// run waits until the request is merged, or is closed and cleaned up.
+// run waits until the merge request is merged, or is closed and its branch deleted.
 func (p *proposal) run(ctx context.Context) (commitRecord, error) {
 	p.request.Job.Rest()
 	for pause, good := 100*time.Millisecond, time.Now(); ; pause = min(pause*3/2, maxRequestPollDelay) {
@@ -125,8 +126,9 @@ func (p *proposal) isPermanent(err error) bool {
 	return refused || failure || p.number == 0 && forgeapi.StatusOf(err) == http.StatusUnauthorized
 }
 
-// withTokenHint adds a hint about the token's permissions. That includes 404, because
-// providers hide what a token may not see.
+// withTokenHint adds a hint about the token's permissions to an authorization error.
+// A 404 also gets the hint, because Git providers hide resources that a token may
+// not see.
 func withTokenHint(err error) error {
 	switch forgeapi.StatusOf(err) {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:
@@ -142,8 +144,8 @@ func (p *proposal) reportProgress(text string) {
 	}
 }
 
-// reconcile takes the next step. It reports whether the request is finished or not
-// needed.
+// reconcile takes the next step toward merging the merge request. It reports whether
+// the merge request is finished or no longer needed.
 func (p *proposal) reconcile(ctx context.Context) (done bool, err error) {
 	r, err := p.get(ctx)
 	if err != nil {
@@ -166,7 +168,7 @@ func (p *proposal) reconcile(ctx context.Context) (done bool, err error) {
 	if r == nil {
 		title, text, _ := strings.Cut(p.commitMessage(p.record), "\n\n")
 		if p.number, err = p.requests.Open(ctx, forgeapi.MergeRequest{Title: title, Text: requestDescription(text), From: p.sourceBranch, Into: p.branch.Name}); err != nil {
-			if p.number, _ = p.requests.Find(ctx, p.sourceBranch, p.since); p.number == 0 { // if it is found, only the response was lost
+			if p.number, _ = p.requests.Find(ctx, p.sourceBranch, p.since); p.number == 0 { // Open may have succeeded and only lost its response
 				return false, err
 			}
 		}
@@ -189,10 +191,11 @@ func (p *proposal) reconcile(ctx context.Context) (done bool, err error) {
 	return false, nil
 }
 
-// errAlreadyApplied means that the target branch has the values without the request.
+// errAlreadyApplied means that the target branch already has the desired values, so
+// no merge request is needed.
 var errAlreadyApplied error = &deploy.Failure{Code: "needless", Message: "the values are already up to date"}
 
-// get returns the current state of the request, or nil if there is none.
+// get returns the current state of the merge request, or nil if there is none.
 func (p *proposal) get(ctx context.Context) (r *forgeapi.MergeRequest, err error) {
 	if p.number == 0 {
 		p.number, err = p.requests.Find(ctx, p.sourceBranch, p.since)
@@ -222,7 +225,7 @@ func (p *proposal) updateBranch(ctx context.Context, again bool) (needless bool,
 		if err != nil || m.Reverts == revertsNothing {
 			return false, cmp.Or[error](err, &deploy.Failure{Code: "worker_lost", Message: "an earlier worker did not start the deployment in time", Retryable: true})
 		}
-		if hasFiles(ctx, head, files) && (m.Commit == "" || sameValues(m.Was, p.record.Was)) && !again { // it is based on the same values, or a user has updated the branch
+		if hasFiles(ctx, head, files) && (m.Commit == "" || sameValues(m.Was, p.record.Was)) && !again { // the source branch is still current, or a user has updated it
 			p.checkedTip = p.branch.Tip
 			return false, nil
 		}
@@ -247,8 +250,8 @@ func hasFiles(ctx context.Context, b *gitsrc.Branch, files map[string][]byte) bo
 	return true
 }
 
-// sameValues reports whether the trailers of a commit have the values. An empty value
-// has no trailer.
+// sameValues reports whether the values from a commit's trailers match values. A
+// missing trailer matches an empty value.
 func sameValues(trailers, values map[string]string) bool {
 	for name, value := range values {
 		if trailers[name] != value {
@@ -273,7 +276,7 @@ func (p *proposal) head(ctx context.Context) (*gitsrc.Branch, error) {
 	return nil, nil
 }
 
-// tipRecord returns the record of a branch's newest commit.
+// tipRecord parses the commitRecord from the trailers of a branch's newest commit.
 func (x *change) tipRecord(ctx context.Context, b *gitsrc.Branch) (commitRecord, error) {
 	commits, messages, err := b.Messages(ctx, trailerEnvironment+": "+x.request.Environment, time.Now().AddDate(1, 0, 0))
 	if err != nil || len(commits) == 0 {

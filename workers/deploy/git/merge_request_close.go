@@ -14,8 +14,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/gitsrc"
 )
 
-// handleClosed completes the record of a merged request, or returns a failure for one
-// that was closed without merging.
+// handleClosed handles a merge request that is no longer open. It fills in the
+// commit record if the request was merged, and returns a failure otherwise.
 func (p *proposal) handleClosed(ctx context.Context, r *forgeapi.MergeRequest) error {
 	if err := p.deleteBranch(ctx); err != nil {
 		p.change.to.Note(fmt.Sprintf("cannot delete branch %s: %v", p.sourceBranch, err))
@@ -30,14 +30,14 @@ func (p *proposal) handleClosed(ctx context.Context, r *forgeapi.MergeRequest) e
 			return nil
 		}
 	}
-	if was := parseRecord("", r.Text); len(p.record.Now) == 0 { // the merge has left no commit of ours
+	if was := parseRecord("", r.Text); len(p.record.Now) == 0 { // the merge dropped our commit, so recover the values from the request's description
 		p.record.Was, p.record.Now = was.Was, was.Now
 	}
 	p.record.Commit = cmp.Or(r.Commit, p.branch.Tip)
 	return nil
 }
 
-// deleteBranch deletes the branch of the request.
+// deleteBranch deletes the source branch of the merge request.
 func (p *proposal) deleteBranch(ctx context.Context) error {
 	if p.pushed != "" && p.branch.Put(ctx, p.sourceBranch, p.pushed, "") == nil {
 		return nil
@@ -49,8 +49,9 @@ func (p *proposal) deleteBranch(ctx context.Context) error {
 	return err
 }
 
-// abort closes the request because of why, unless it has been merged. It leaves open a
-// request that another worker takes over, or that reverts a deployment.
+// abort closes the merge request after the error why, unless it has already been
+// merged. A merge request stays open if another worker will take it over or if it
+// reverts a deployment.
 func (p *proposal) abort(ctx context.Context, why error) (commitRecord, error) {
 	if cause := context.Cause(ctx); errors.Is(cause, workers.ErrStale) || errors.Is(cause, workers.ErrStopping) {
 		return p.record, &handoffError{why}
@@ -58,7 +59,7 @@ func (p *proposal) abort(ctx context.Context, why error) (commitRecord, error) {
 	if why == errAlreadyApplied {
 		p.record.Commit, why = "", nil
 	}
-	if p.number == 0 && p.checkedTip == "" { // this attempt has no request
+	if p.number == 0 && p.checkedTip == "" { // this attempt has no merge request to close
 		return p.record, why
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deploy.UndoTime)
@@ -85,8 +86,8 @@ func (p *proposal) abort(ctx context.Context, why error) (commitRecord, error) {
 	return p.record, why
 }
 
-// closeSuperseded closes the requests that older deployments to the environment left
-// open. It rejects this deployment if a newer one exists.
+// closeSuperseded closes the merge requests that older deployments to the
+// environment left open. It rejects this deployment if a newer one exists.
 func (p *proposal) closeSuperseded(ctx context.Context) error {
 	all, err := p.branch.Beside(ctx, p.branchPrefix())
 	if err != nil {
@@ -113,8 +114,9 @@ func (p *proposal) closeSuperseded(ctx context.Context) error {
 	return nil
 }
 
-// resume continues the merge request of an attempt whose worker was lost. If there is
-// none, an empty commit on its branch keeps that worker from opening one later.
+// resume continues the merge request of an attempt whose worker was lost. If there
+// is no merge request, resume pushes an empty commit to the source branch, which
+// keeps the lost worker from opening one later.
 func (x *change) resume(ctx context.Context) (commitRecord, error) {
 	m := x.newRecord()
 	unknown := func(err error) (commitRecord, error) {

@@ -26,7 +26,7 @@ func TestMergeRequest_Deploy(t *testing.T) {
 		f.merge(p, "--squash")
 	}
 	f.mustDo(deployInputs(v1))
-	f.mustDo(deployInputs(v1)) // already deployed
+	f.mustDo(deployInputs(v1)) // v1 is already deployed, so no second merge request is opened
 	f.wantCleanedUp(1)
 	f.onPoll, f.target["mergeRequest"].(map[string]any)["autoMerge"] = nil, true
 	if r := f.mustDo(deployInputs(v2)); r.Outputs["previous"] != v1 {
@@ -105,7 +105,7 @@ func TestMergeRequest_ResumedAfterLostWorker(t *testing.T) {
 	}
 	f.wantCleanedUp(1)
 	if os.Getenv("PENSTOCK_LONG") == "" {
-		return // the rules for late workers are the same as with direct pushes
+		return // the rest covers redelivered attempts, which behave as they do with direct pushes
 	}
 	if r := f.do(t.Context(), job); r.Outcome != events.Succeeded {
 		t.Errorf("the attempt comes again: %s %+v", r.Outcome, r.Error)
@@ -152,7 +152,7 @@ func TestMergeRequest_WaitsOutProviderOutage(t *testing.T) {
 		}
 		asked++
 		status := map[int]int{1: 502, 3: 503, 4: 429, 6: 500}[asked]
-		if r.Method == http.MethodPost { // the response is lost
+		if r.Method == http.MethodPost { // handle the request, but simulate a lost response
 			f.mux.ServeHTTP(httptest.NewRecorder(), r)
 			status = 502
 		}

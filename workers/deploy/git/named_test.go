@@ -14,7 +14,8 @@ const workerFile = "shop/production/worker.yaml"
 
 func workerImage(n string) string { return strings.Replace(image(n), "shop@", "worker@", 1) }
 
-// named deploys web and worker; the task's artifact is always web.
+// named returns the inputs of a task that deploys the named artifacts web and
+// worker. The task's main artifact is always web.
 func named(web, worker string) map[string]any {
 	with, artifacts := deployInputs(web), map[string]any{"web": web}
 	if worker != "" {
@@ -104,7 +105,7 @@ func TestNamedArtifacts_SharedLocation(t *testing.T) {
 func TestNamedArtifacts_MergeRequest(t *testing.T) {
 	f := newFakeGitHub(t)
 	f.onPoll = f.mergeAsIs
-	delete(f.target, "live") // it does not show the worker
+	delete(f.target, "live") // the live URL does not report the worker artifact
 	f.push(map[string]string{workerFile: "image: worker:0\n"})
 	f.target["artifacts"] = map[string]any{"web": nil, "worker": map[string]any{"file": workerFile, "at": "image"}}
 	if f.mustDo(named(v1, workerImage("a"))); !strings.Contains(f.show(file), events.ArtifactDigest(v1)) || f.show(workerFile) != "image: "+workerImage("a") {

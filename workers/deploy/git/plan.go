@@ -11,7 +11,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
-// plan returns the setter for the values that the request wants.
+// plan returns the setter that writes the values of the requested deployment or
+// rollback.
 func (x *change) plan(ctx context.Context) (setter, error) {
 	switch {
 	case x.request.Undo == "":
@@ -22,9 +23,9 @@ func (x *change) plan(ctx context.Context) (setter, error) {
 	return x.planUndo(ctx)
 }
 
-// planDeploy sets every location to its artifact. With several names, a Value may use
-// variables that only an earlier deployment had, so it is kept while its artifact stays
-// the same.
+// planDeploy returns a setter that sets every location to its artifact. If a
+// secondary artifact is unchanged and has a Value template, its current value is
+// kept, because the template may use variables that only an earlier deployment had.
 func (x *change) planDeploy(ctx context.Context) (setter, error) {
 	if len(x.locations) < 2 || !slices.ContainsFunc(x.locations, func(p place) bool { return p.Value != "" }) {
 		return x.valueOf, nil
@@ -46,7 +47,8 @@ func (x *change) noCommitError() error {
 	return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("no commit on the branch records the version before %s; resolve this manually", events.ShortArtifact(x.request.Undo))}
 }
 
-// planUndo restores the only value of a target without named artifacts.
+// planUndo returns a setter that rolls back a target that has a single, unnamed
+// artifact.
 func (x *change) planUndo(ctx context.Context) (setter, error) {
 	r := x.request
 	if r.Artifact != "" && x.Value == "" {
@@ -73,8 +75,9 @@ func (x *change) planUndo(ctx context.Context) (setter, error) {
 	}, err
 }
 
-// planNamedUndo restores the earlier version. A name that the undone deployment
-// introduced gets back the value that it had before.
+// planNamedUndo returns a setter that rolls named artifacts back to the earlier
+// version. An artifact that the undone deployment added is reset to the value that
+// its location had before.
 func (x *change) planNamedUndo(ctx context.Context) (setter, error) {
 	all, err := x.readRecords(ctx, time.Time{})
 	if err != nil {
@@ -85,7 +88,7 @@ func (x *change) planNamedUndo(ctx context.Context) (setter, error) {
 		return x.planUndoWithoutRecords(ctx)
 	}
 	undone, wanted := ours[0].Version.Without(x.request.Keep), x.version(x.request)
-	if wanted.Named() == nil && undone.Named() != nil { // the names replaced an artifact without one
+	if wanted.Named() == nil && undone.Named() != nil { // the deployment being undone replaced an unnamed artifact with named ones
 		x.locations = nil
 	}
 	for _, name := range undone.Names() {
@@ -107,7 +110,7 @@ func (x *change) planNamedUndo(ctx context.Context) (setter, error) {
 		case len(changed) == 0, p.Value != "" && changed[0].Was[p.name] == is:
 			return is, nil
 		case p.artifact == "" && slices.ContainsFunc(changed, func(m commitRecord) bool { return m.Was[p.name] == is }):
-			return is, nil // already rolled back
+			return is, nil // the value has already been rolled back
 		}
 		return "", x.notOursError(p, is)
 	}, nil

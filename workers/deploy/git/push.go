@@ -14,7 +14,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/gitsrc"
 )
 
-// maxPushAttempts limits the attempts to push when others push first.
+// maxPushAttempts limits how often a push is tried when other commits keep reaching
+// the branch first.
 const maxPushAttempts = 10
 
 // pushTimeout limits a push. Cancellation does not interrupt a push, because its
@@ -26,9 +27,10 @@ type unknownOutcomeError struct{ why error }
 
 func (e *unknownOutcomeError) Error() string { return e.why.Error() }
 
-// commitAndPush pushes a commit that sets the values and has the record m. It returns
-// the record of the attempt's newest commit, even if that was made earlier. Its Commit
-// is "" if the values were already set. With a nil setter, the commit is empty.
+// commitAndPush pushes a commit that sets the values and stores m in its trailers.
+// It returns the record of the attempt's newest commit, even if that commit was
+// pushed earlier. The record's Commit is "" if the values were already set. With a
+// nil setter, the commit is empty.
 func (x *change) commitAndPush(ctx context.Context, m commitRecord, to setter) (commitRecord, error) {
 	var last error // the error of the previous push
 	for try := 0; ; try++ {
@@ -44,7 +46,7 @@ func (x *change) commitAndPush(ctx context.Context, m commitRecord, to setter) (
 		}
 		commit, err := x.commit(ctx, &m, to)
 		if err == nil {
-			err = ctx.Err() // the last point at which cancellation takes effect
+			err = ctx.Err() // last chance to cancel, because a push is never interrupted
 		}
 		if err != nil || commit == "" {
 			return m, err
@@ -83,13 +85,13 @@ func (x *change) findAttemptCommit(ctx context.Context, m commitRecord) (commitR
 // any commit with a higher fence.
 func (x *change) historyStart() time.Time {
 	issued := x.request.Job.Issued
-	if x.request.Job.Mode == events.ModeStatus { // the lost attempt was issued earlier
+	if x.request.Job.Mode == events.ModeStatus { // the lost attempt was issued before this status query, so look back further
 		return issued.AddDate(0, -1, 0)
 	}
 	return issued.Add(-time.Hour) // allow for clock skew
 }
 
-// commit creates a commit on the tip of the branch, and fills in its record.
+// commit creates a commit on the tip of the branch and fills in m to describe it.
 func (x *change) commit(ctx context.Context, m *commitRecord, to setter) (string, error) {
 	if to == nil {
 		return x.branch.Commit(ctx, x.author, x.commitMessage(*m), "", nil)
@@ -101,7 +103,8 @@ func (x *change) commit(ctx context.Context, m *commitRecord, to setter) (string
 	return x.commitFiles(ctx, *m, changed)
 }
 
-// commitFiles creates the commit for a record, and logs the values that it changes.
+// commitFiles creates a commit with the given files and the trailers of m, and logs
+// the values that it changes.
 func (x *change) commitFiles(ctx context.Context, m commitRecord, files map[string][]byte) (string, error) {
 	for _, p := range x.locations {
 		if was, now := m.Was[p.name], m.Now[p.name]; was != now {
@@ -149,7 +152,7 @@ func (x *change) push(ctx context.Context, commit string) error {
 	if err == nil || ok && !e.Retryable {
 		return err
 	}
-	if e != nil && e.Code == gitsrc.CodeOvertaken { // jitter, because every rejected pusher retries
+	if e != nil && e.Code == gitsrc.CodeOvertaken { // add jitter so that competing workers do not retry at the same time
 		time.Sleep(rand.N(100 * time.Millisecond))
 	}
 	if lost := x.branch.Fetch(ctx); lost != nil {

@@ -21,16 +21,17 @@ type commitRecord struct {
 	Run, Task    string
 	Fence        events.Fence
 	Artifact     string            // the deployed artifact; "" for a rollback
-	Version      driver.Version    // the artifacts that it sets, by location name
+	Version      driver.Version    // the artifacts that the commit sets, by location name
 	Was, Now     map[string]string // the old and new values, by location name
-	// Reverts is set if the attempt ended with no effect. It is the reverted commit, or
-	// revertsNothing if there was none.
+	// Reverts is set if the attempt ended with no effect. It holds the ID of the
+	// reverted commit, or revertsNothing if the attempt made no commit.
 	Reverts string
 }
 
 const revertsNothing = "nothing"
 
-// Commit trailers. The first one is used to find an environment's commits.
+// Keys of the commit trailers. trailerEnvironment is used to find an environment's
+// commits.
 const (
 	trailerEnvironment = "Penstock-Environment"
 	trailerRun         = "Penstock-Run"
@@ -40,7 +41,8 @@ const (
 	trailerNow         = "Penstock-Value"
 	trailerReverts     = "Penstock-Reverts"
 
-	// namedSuffix turns a trailer into one that is repeated with name=value.
+	// namedSuffix is appended to a trailer key for named artifacts. Such a trailer
+	// appears once per artifact, with the value name=value.
 	namedSuffix = "-Named"
 )
 
@@ -78,7 +80,7 @@ func (x *change) commitMessage(m commitRecord) string {
 	return strings.Join(lines, "\n")
 }
 
-// namedTrailers returns one trailer for each value that has a name.
+// namedTrailers returns one trailer line for the value of each named artifact.
 func namedTrailers(trailer string, values map[string]string) (lines []string) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		if name != "" {
@@ -119,11 +121,12 @@ func parseRecord(commit, message string) commitRecord {
 	}
 	m.Run, m.Artifact, m.Reverts = at[trailerRun], at[trailerArtifact], at[trailerReverts]
 	m.Version, m.Was, m.Now = named[trailerArtifact], named[trailerWas], named[trailerNow]
-	_, _ = fmt.Sscanf(at[trailerTask], "%s %d.%d %s", &m.Task, &m.Fence.Grant, &m.Fence.Version, &m.Installation) // a commit with missing fields is not one of ours
+	_, _ = fmt.Sscanf(at[trailerTask], "%s %d.%d %s", &m.Task, &m.Fence.Grant, &m.Fence.Version, &m.Installation) // the error is ignored because only commits by other authors lack these fields
 	return m
 }
 
-// readRecords returns this environment's records since a time, newest first.
+// readRecords returns the records of this environment's commits since the given
+// time, newest first.
 func (x *change) readRecords(ctx context.Context, since time.Time) (list []commitRecord, err error) {
 	commits, messages, err := x.branch.Messages(ctx, trailerEnvironment+": "+x.request.Environment, since)
 	for i, commit := range commits {

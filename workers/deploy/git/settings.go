@@ -23,9 +23,9 @@ type config struct {
 	Repository string            `json:"repository,omitempty"`
 	Branch     string            `json:"branch,omitempty"` // the default branch if empty
 	File       string            `json:"file,omitempty"`
-	At         string            `json:"at,omitempty"`     // the path to the value in File; see place
+	At         string            `json:"at,omitempty"`     // the YAML path of the value in File; see place
 	Value      string            `json:"value,omitempty"`  // the value to set, with variables; defaults to the digest or the image
-	Author     string            `json:"author,omitempty"` // of the commits, "Name <address>"
+	Author     string            `json:"author,omitempty"` // the commit author, as "Name <address>"
 	URL        string            `json:"url,omitempty"`    // the application's URL
 	Live       *live             `json:"live,omitempty"`
 	Env        map[string]string `json:"env,omitempty"` // variables for Value and Live
@@ -39,18 +39,18 @@ type config struct {
 
 // mergeRequest configures how merge requests are opened.
 type mergeRequest struct {
-	Token     string `json:"token,omitempty"`     // a reference, as for secrets
+	Token     string `json:"token,omitempty"`     // a secret reference to the API token
 	Forge     string `json:"forge,omitempty"`     // the Git provider; inferred from Repository's host if empty
 	URL       string `json:"url,omitempty"`       // the provider's URL; defaults to Repository's host
-	AutoMerge bool   `json:"autoMerge,omitempty"` // the provider merges a request once its rules pass
-	Undo      string `json:"undo,omitempty"`      // "push": rollbacks skip the merge request
+	AutoMerge bool   `json:"autoMerge,omitempty"` // the Git provider merges a request once its required checks pass
+	Undo      string `json:"undo,omitempty"`      // if "push", rollbacks are pushed directly, without a merge request
 }
 
 // live configures how to check that the environment runs what is on the branch.
 type live struct {
-	URL      string   `json:"url,omitempty"`      // must respond with 2xx
-	Contains string   `json:"contains,omitempty"` // must appear in the response; may use variables
-	Command  []string `json:"command,omitempty"`  // replaces URL; must exit with 0
+	URL      string   `json:"url,omitempty"`      // the URL to poll, which must respond with 2xx
+	Contains string   `json:"contains,omitempty"` // text that must appear in the response; may use variables
+	Command  []string `json:"command,omitempty"`  // a command to run instead of polling URL; must exit with 0
 }
 
 const undoPush = "push"

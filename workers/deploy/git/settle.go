@@ -37,7 +37,8 @@ func (x *change) Settle(ctx context.Context) events.Result {
 	return driver.WithServed(x.settlePushed(ctx, m), true)
 }
 
-// settlePushed continues an attempt whose commit is on the branch.
+// settlePushed finishes a lost worker's attempt whose commit is already on the
+// branch, and returns its result.
 func (x *change) settlePushed(ctx context.Context, m commitRecord) events.Result {
 	switch err := x.awaitLive(ctx, m); {
 	case err == nil:

@@ -55,13 +55,13 @@ func (k objectKey) newObject() *object {
 
 // cluster is a connection to one cluster.
 type cluster struct {
-	name       string // as written in the target
+	name       string // the kubeconfig context, as written in the target
 	namespace  string
 	restClient rest.Interface
 	dynamic    dynamic.Interface
 
 	mu    sync.Mutex
-	kinds map[string][]metav1.APIResource // by apiVersion
+	kinds map[string][]metav1.APIResource // cached discovery results, by apiVersion
 }
 
 // connectCluster locates a cluster as kubectl does: through a kubeconfig context, or
@@ -100,8 +100,8 @@ func connectCluster(kubeconfig, name, namespace string) (*cluster, error) {
 // maxOutage is how long a cluster may be unreachable during a deployment.
 const maxOutage = time.Minute
 
-// retryTransient retries do while the cluster is unavailable. All requests are
-// idempotent.
+// retryTransient retries do while the cluster is unavailable. That is safe because
+// all requests are idempotent.
 func retryTransient(ctx context.Context, do func() error) error {
 	began := time.Now()
 	for pause := 100 * time.Millisecond; ; pause = min(2*pause, 5*time.Second) {
@@ -117,7 +117,7 @@ func isTransient(err error) bool {
 		code := status.Status().Code
 		return code == 429 || code >= 500 && !isTypeMismatch(err)
 	}
-	return true // no response
+	return true // the API server did not respond
 }
 
 // isTypeMismatch reports whether err is caused by a value of the wrong type in a

@@ -182,7 +182,7 @@ func (x *clusterDeployment) applySteps(ctx context.Context) error {
 			return err
 		}
 	}
-	return ctx.Err() // the last point at which a cancellation takes effect
+	return ctx.Err() // last chance for a cancellation to fail the attempt
 }
 
 // rollBack rolls back the clusters in which the attempt started, after it failed
@@ -193,7 +193,7 @@ func (f clusterGroup) rollBack(ctx context.Context, started clusterGroup, cause 
 	if len(started) == 0 {
 		return result
 	}
-	if f, ok := errors.AsType[*deploy.Failure](cause); ok && f.Code == errStale.Code { // the newer deployment takes over
+	if f, ok := errors.AsType[*deploy.Failure](cause); ok && f.Code == errStale.Code { // do not roll back, because a newer deployment has taken over
 		return driver.WithServed(driver.Failed(ctx, cause), served)
 	}
 	limit := 2*deploy.UndoTime + time.Duration(f[0].HealthTimeout+f[0].Drain)
@@ -214,8 +214,8 @@ func (f clusterGroup) rollBack(ctx context.Context, started clusterGroup, cause 
 	return driver.WithServed(undone, served)
 }
 
-// Settle implements driver.Environment. It fences off an attempt that never reached
-// the clusters.
+// Settle implements driver.Environment. If the lost attempt never reached the
+// clusters, Settle prevents it from starting later.
 func (f clusterGroup) Settle(ctx context.Context) events.Result {
 	known, result := f.lookupAttempt()
 	if result != nil {
@@ -237,7 +237,7 @@ func (f clusterGroup) Settle(ctx context.Context) events.Result {
 			begun = append(begun, x)
 		}
 	}
-	if !known || len(begun) < len(f) { // nothing changes until all clusters have recorded the attempt
+	if !known || len(begun) < len(f) { // the attempt changed nothing, because it first has to be recorded in every cluster
 		return f.rollBack(ctx, begun, &deploy.Failure{Code: "not_started", Message: "the worker was lost before it changed anything", Retryable: true})
 	}
 	f[0].reporter.Progress("resuming the deployment of a lost worker")

@@ -75,7 +75,7 @@ func TestGuard_ReportsDrift(t *testing.T) {
 	t.Parallel()
 	s := newTestEnv(t, shopManifests)
 	s.mustDeploy(rollingInputs(v1))
-	sees := func() events.TargetInfo { // uses a newly started worker
+	sees := func() events.TargetInfo { // returns the target status that a newly started worker reports
 		t.Helper()
 		d := s.newDriver(s.Kubeconfig, "acme")
 		ctx, cancel := context.WithCancel(t.Context())

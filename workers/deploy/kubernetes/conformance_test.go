@@ -47,7 +47,7 @@ func TestConformance(t *testing.T) {
 				if route != "" {
 					s.createGateway()
 				}
-				delete(s.target, "path") // the artifact has the manifests
+				delete(s.target, "path") // the manifests come from the artifact instead
 				f := newFakeProxy(s, route != "")
 				s.target["url"] = f.url
 				at := &conformance.Site{Driver: s.driver, Kind: "kubernetes", Target: s.target, Artifacts: s.artifacts, Running: f.runningArtifacts, Foreign: true}
@@ -112,7 +112,7 @@ type fakeProxy struct {
 
 // routingTable is a snapshot of how the cluster routes traffic.
 type routingTable struct {
-	weights  map[string]int64    // by Service
+	weights  map[string]int64    // traffic weights, by Service name
 	versions map[string][]string // the versions of each Service's ready pods
 }
 
@@ -204,7 +204,7 @@ func (f *fakeProxy) readRoutingTable(ctx context.Context) (*routingTable, error)
 			name, _, _ := unstructured.NestedString(p, "targetRef", "name")
 			ready, _, _ := unstructured.NestedBool(p, "conditions", "ready")
 			serving, _, _ := unstructured.NestedBool(p, "conditions", "serving")
-			version, known := f.pods.Load(name) // the pod may have gone between the two lists
+			version, known := f.pods.Load(name) // the pod may have been deleted between listing pods and listing endpoints
 			switch {
 			case known && ready:
 				v.versions[service] = append(v.versions[service], version.(string))

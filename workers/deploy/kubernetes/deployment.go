@@ -57,7 +57,7 @@ func (x *clusterDeployment) planAttempt(ctx context.Context) (attempt, error) {
 		return a, err
 	}
 	if r.Step > 0 && r.Fence.Grant == x.Fence.Grant && beside == nil && live.hasArtifact(r.Artifact) && live.Run == r.Run {
-		return a, nil // at the first step there was no live release to split traffic with
+		return a, nil // there was no live release to split traffic with, so the first step already deployed everything
 	}
 	name := now.Beside
 	if r.Step == 0 || beside == nil || !beside.hasArtifact(r.Artifact) || beside.Run != r.Run {
@@ -123,7 +123,7 @@ func (x *clusterDeployment) prepareRelease(ctx context.Context) (string, error) 
 			return "", err
 		}
 		existing, err := x.cluster.get(ctx, keyOf(o))
-		if f, ok := errors.AsType[*deploy.Failure](err); ok && f.Code == codeUnknownKind { // the manifests define the kind
+		if f, ok := errors.AsType[*deploy.Failure](err); ok && f.Code == codeUnknownKind { // the kind may come from a CRD in these manifests that is not yet installed
 			continue
 		}
 		if err != nil {
@@ -206,7 +206,8 @@ func (a *attempt) steps() []releaseState {
 	return []releaseState{a.Want}
 }
 
-// recordStart saves an attempt's plan. It must succeed before anything changes.
+// recordStart saves an attempt's plan in the cluster. It must succeed before any of
+// the application's objects change.
 func (x *clusterDeployment) recordStart(ctx context.Context, a attempt) error {
 	for _, step := range a.steps() {
 		objects, err := x.buildObjects(ctx, step, false)

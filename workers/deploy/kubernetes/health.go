@@ -188,7 +188,7 @@ func (x *clusterDeployment) diagnoseWorkload(ctx context.Context, o *object) (ro
 	if err != nil {
 		return rolloutProblem{}, err
 	}
-	slices.SortFunc(list, func(a, b object) int { // newest first
+	slices.SortFunc(list, func(a, b object) int { // sort the newest first
 		return b.GetCreationTimestamp().Compare(a.GetCreationTimestamp().Time)
 	})
 	t := newRolloutProblem("never_healthy", "no progress for %s", x.HealthTimeout)

@@ -33,7 +33,8 @@ type Driver struct{ baseDriver }
 
 type baseDriver = driver.Frame
 
-// New returns a Driver. Deployments wait until Greet is called.
+// New returns a Driver. Deployments wait until Greet has passed it the engine's
+// server info.
 func New(opt Options) *Driver {
 	return &Driver{driver.New(driver.Target{
 		Dir:   opt.Dir,

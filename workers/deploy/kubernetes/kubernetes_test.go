@@ -24,7 +24,7 @@ func TestDeploy_SetsImageAndConfig(t *testing.T) {
 		t.Errorf("%v", r.Outputs)
 	}
 	got := s.Kubectl("get", "pods", "-o", `jsonpath={range .items[*]}{.spec.containers[0].image} {.spec.containers[0].env}{"\n"}{end}`)
-	if strings.Count(got, v1) != 6 { // once as the image and once in a variable, for each pod
+	if strings.Count(got, v1) != 6 { // each of the three pods has v1 as its image and in an environment variable
 		t.Errorf("pods:\n%s", got)
 	}
 	for _, want := range []string{`{"name":"LEVEL","value":"debug"}`, `{"name":"PENSTOCK_CONFIG_REGION","value":"eu"}`, `{"name":"PENSTOCK_ENVIRONMENT","value":"production"}`} {

@@ -12,7 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// nextSuffix is appended to the name of an object's copy for the new version.
+// nextSuffix is appended to an object's name to form the name of its canary copy.
 const nextSuffix = "-next"
 
 // API groups of the custom resources that this package handles.
@@ -27,7 +27,7 @@ type trafficLayout struct {
 	liveDeployments []*object // the Deployments that run the live artifact
 	next            *release
 	weight          int
-	previewHeader   string // a header that selects the next release
+	previewHeader   string // an HTTP header that routes a request to the canary release
 	// currentReplicas returns the replica count of a Deployment whose manifest does not
 	// set one.
 	currentReplicas func(*object) int64
@@ -95,7 +95,8 @@ func (l *trafficLayout) servicesSelecting(o *object) (found []*object) {
 	return found
 }
 
-// supportingKinds are inert kinds that the next release's pods may depend on.
+// supportingKinds are the kinds that a canary's pods may depend on and that have no
+// effect on their own.
 var supportingKinds = []string{"ConfigMap", "Secret", "ServiceAccount", "PersistentVolumeClaim"}
 
 // addCanary adds the objects of the next release alongside the live one.

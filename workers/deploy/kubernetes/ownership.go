@@ -12,7 +12,7 @@ import (
 
 // Labels and annotations of deployed objects.
 const (
-	labelEnvironment = "penstock.environment" // for users' label selectors
+	labelEnvironment = "penstock.environment" // lets users select an environment's objects
 	labelRole        = "penstock.role"
 	labelTrack       = "penstock.track" // on pods: trackLive or trackNext
 

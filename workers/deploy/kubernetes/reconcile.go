@@ -16,8 +16,9 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
 )
 
-// reconcile moves the cluster from any state to a. It applies the workloads, waits
-// until they are healthy, shifts the traffic, and prunes obsolete objects.
+// reconcile moves the cluster from its current state to the release state a. It
+// applies the workloads, waits until they are healthy, shifts the traffic, and
+// prunes obsolete objects.
 func (x *clusterDeployment) reconcile(ctx context.Context, a releaseState) error {
 	objects, err := x.buildObjects(ctx, a, false)
 	if err != nil {
@@ -155,8 +156,8 @@ func (x *clusterDeployment) shiftTraffic(ctx context.Context, a releaseState, ob
 	return nil
 }
 
-// drainAndPrune removes the objects that are not part of a, after moving traffic
-// away from canary pods.
+// drainAndPrune moves traffic away from canary pods, and then removes the objects
+// that are not part of the release state a.
 func (x *clusterDeployment) drainAndPrune(ctx context.Context, a releaseState, objects, late []*object) error {
 	if slices.ContainsFunc(x.Objects, func(k objectKey) bool { return strings.HasSuffix(k.Name, nextSuffix) }) && a.Live != "" {
 		pinned, err := x.buildObjects(ctx, a, true)
@@ -195,7 +196,7 @@ func (x *clusterDeployment) prune(ctx context.Context, a releaseState, objects [
 	}
 	if live := x.Releases[a.Live]; live != nil {
 		for _, o := range live.Objects {
-			stays[keyOf(o)] = true // including Jobs
+			stays[keyOf(o)] = true // keep every object of the live release, including its Jobs
 		}
 	}
 	var gone, left []objectKey

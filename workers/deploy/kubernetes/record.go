@@ -147,7 +147,7 @@ func (m *recordStore) save(ctx context.Context) error {
 		if there == nil {
 			return errStale
 		}
-		if is, _, _ := unstructured.NestedString(there.Object, "data", "record"); is != text { // if equal, the write succeeded and only the response was lost
+		if is, _, _ := unstructured.NestedString(there.Object, "data", "record"); is != text { // if the stored record is ours, the write succeeded and only the response was lost
 			return errStale
 		}
 		now, err = there, nil

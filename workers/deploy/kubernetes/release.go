@@ -21,9 +21,9 @@ import (
 type release struct {
 	Artifact string    `json:"artifact,omitempty"` // "" for the objects that existed before the first deployment
 	Run      string    `json:"run,omitempty"`
-	Before   string    `json:"before,omitempty"` // the release that it replaced
+	Before   string    `json:"before,omitempty"` // the name of the release that this one replaced
 	Objects  []*object `json:"objects"`
-	Ran      bool      `json:"ran,omitempty"` // its Jobs have succeeded or were skipped
+	Ran      bool      `json:"ran,omitempty"` // the release's Jobs have succeeded or were skipped
 }
 
 // secretsDir is where secret files are mounted in containers.
@@ -104,7 +104,7 @@ func (s *manifestSource) applySettings(o *object) {
 	if s.Instances > 0 && o.GetKind() != "DaemonSet" {
 		setField(o.Object, int64(s.Instances), "spec", "replicas")
 	}
-	if s.request.Strategy == "canary" && isRollout(o) { // the workflow defines the steps
+	if s.request.Strategy == "canary" && isRollout(o) { // clear the Rollout's own steps, because the workflow defines them
 		setField(o.Object, []any{}, "spec", "strategy", "canary", "steps")
 	}
 	if o.GetKind() != "Deployment" {
@@ -112,7 +112,7 @@ func (s *manifestSource) applySettings(o *object) {
 	}
 	if s.request.Strategy == "recreate" {
 		setField(o.Object, map[string]any{"type": strategyRecreate}, "spec", "strategy")
-	} else if !hasField(o, "spec", "strategy", "type") { // otherwise an earlier deployment's strategy would persist
+	} else if !hasField(o, "spec", "strategy", "type") { // set the default explicitly, or an earlier deployment's strategy would persist
 		setField(o.Object, "RollingUpdate", "spec", "strategy", "type")
 	}
 }
@@ -165,7 +165,7 @@ func (s *manifestSource) containerEnv() (env, refs map[string]string, err error)
 		marks[name] = mark + name
 	}
 	env = s.request.Environ()
-	delete(env, "PENSTOCK_RUN") // it would restart the pods on every run
+	delete(env, "PENSTOCK_RUN") // a new run ID would restart the pods on every run
 	maps.Copy(env, s.Env)
 	if env, err = secret.Environ(env, marks); err != nil {
 		return nil, nil, err
@@ -191,7 +191,7 @@ func (s *manifestSource) buildSecret(namespace string) *object {
 	for name, value := range s.request.Values {
 		data[name] = base64.StdEncoding.EncodeToString([]byte(value))
 	}
-	text, _ := json.Marshal(data) // strings always encode
+	text, _ := json.Marshal(data) // marshaling strings cannot fail
 	sum := sha256.Sum256(text)
 	o := objectKey{"v1", "Secret", namespace, objectNamePrefix(s.request.Environment) + "-secrets-" + hex.EncodeToString(sum[:5])}.newObject()
 	o.Object["data"], o.Object["immutable"] = data, true

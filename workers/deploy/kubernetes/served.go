@@ -8,10 +8,12 @@ import (
 )
 
 // servedTimeout bounds the calls that determine and save whether an attempt served
-// traffic. They also run after a cancellation, and delay the rollback.
+// traffic. It is short because those calls also run after a cancellation and delay
+// the rollback.
 const servedTimeout = 5 * time.Second
 
-// recordServed saves that the attempt has served or interrupted traffic.
+// recordServed records in the cluster that the attempt has served or interrupted
+// traffic.
 func (x *clusterDeployment) recordServed(ctx context.Context) {
 	a := x.findAttempt(x.request.Attempt)
 	if a.Served {
@@ -20,7 +22,7 @@ func (x *clusterDeployment) recordServed(ctx context.Context) {
 	a.Served = true
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), servedTimeout)
 	defer cancel()
-	_ = x.save(ctx) // the save at the end of the attempt includes it, and reports the error
+	_ = x.save(ctx) // best effort: the record is saved again when the attempt ends, and that save reports errors
 }
 
 // reachedUsers reports whether an incomplete update of the live workloads has served
@@ -58,7 +60,7 @@ func affectsTraffic(o *object, hadPods bool) bool {
 		return true
 	}
 	if o.GetKind() == "Pod" {
-		return true // its containers restart in place
+		return true // a bare Pod's containers restart in place, which interrupts traffic
 	}
 	if !isRollout(o) && intField(o, "status", "observedGeneration") < o.GetGeneration() {
 		return false // the status describes the previous version

@@ -16,7 +16,7 @@ type config struct {
 	Contexts   []string `json:"contexts,omitempty"`   // several clusters, deployed in order
 	Namespace  string   `json:"namespace,omitempty"`  // defaults to the context's namespace
 	Repository string   `json:"repository,omitempty"` // holds the manifests; if empty, they are on the worker's host or in the artifact
-	Commit     string   `json:"commit,omitempty"`     // may contain variables
+	Commit     string   `json:"commit,omitempty"`     // the commit of Repository to read; may contain variables
 	Path       string   `json:"path,omitempty"`       // a manifest file or directory
 	Values     []string `json:"values,omitempty"`     // values files for a Helm chart
 	Release    string   `json:"release,omitempty"`    // the name of a Helm release

@@ -57,7 +57,7 @@ func (s *manifestSource) readObjects(ctx context.Context) ([]*object, error) {
 	if len(objects) == 0 {
 		return nil, manifestErrorf("no manifests found in %s", s.displayPath())
 	}
-	slices.SortStableFunc(objects, func(a, b *object) int { return strings.Compare(keyOf(a).String(), keyOf(b).String()) }) // map iteration order is random
+	slices.SortStableFunc(objects, func(a, b *object) int { return strings.Compare(keyOf(a).String(), keyOf(b).String()) }) // sort for a stable order, because the objects came from a map
 	return objects, nil
 }
 

@@ -26,7 +26,8 @@ func NewClient(allowed func(netip.Addr) error) *http.Client {
 		if proxy == nil || err != nil {
 			return nil, err
 		}
-		// Names that only the proxy can resolve are left to the proxy.
+		// Ignore lookup errors, because the proxy may be able to resolve names that this
+		// host cannot.
 		addrs, _ := net.DefaultResolver.LookupNetIP(req.Context(), "ip", req.URL.Hostname())
 		for _, a := range addrs {
 			if err := allowed(a); err != nil {

@@ -74,7 +74,7 @@ func sensitiveParts(secret string) (found []string) {
 // addEncodings adds a pattern for each encoding of text.
 func (b *Blanker) addEncodings(text string) {
 	b.add(text)
-	for line := range strings.Lines(text) { // as in a key file, where short lines are mostly boilerplate
+	for line := range strings.Lines(text) { // mask each long line of a multiline secret, such as a key file; short lines are mostly boilerplate
 		if line = strings.TrimSpace(line); len(line) >= minLineLen {
 			b.add(line)
 		}
@@ -123,7 +123,7 @@ func escapeURIComponent(text string) string {
 }
 
 func escapeJSON(text string) string {
-	p, _ := json.Marshal(text) // a string always encodes
+	p, _ := json.Marshal(text) // marshaling a string cannot fail
 	return string(p[1 : len(p)-1])
 }
 
@@ -269,8 +269,9 @@ func (b *Stream) Rest(out []byte) []byte {
 // Holds reports whether any bytes are held back.
 func (b *Stream) Holds() bool { return len(b.held) > 0 }
 
-// Aged releases the held bytes if they are too few to reveal a secret, because
-// they may be the end of a prompt that is waiting for input.
+// Aged is called when the input has been idle. It releases the held bytes if they
+// are too few to reveal a secret, because they may be the end of a prompt that is
+// waiting for input.
 func (b *Stream) Aged() []byte {
 	if len(b.offsets) > 3 {
 		return nil

@@ -28,7 +28,7 @@ func Write(path string, v any) error {
 // Unlike with filepath.Glob, dir is taken literally, so it may be named "shop
 // [old]".
 func Glob(dir, pattern string) []string {
-	paths, _ := fs.Glob(os.DirFS(filepath.Clean(dir)), pattern) // it fails only for a bad pattern
+	paths, _ := fs.Glob(os.DirFS(filepath.Clean(dir)), pattern) // fs.Glob fails only for a malformed pattern
 	for i, name := range paths {
 		paths[i] = filepath.Join(dir, name)
 	}

@@ -79,7 +79,7 @@ func (i *Image) readIndex(index v1.ImageIndex) error {
 	var first *v1.Descriptor
 	var platforms []string
 	for _, m := range list.Manifests {
-		if m.Platform == nil || m.Platform.OS == "unknown" { // an attestation
+		if m.Platform == nil || m.Platform.OS == "unknown" { // skip attestations, which have no real platform
 			continue
 		}
 		platforms = append(platforms, m.Platform.String())

@@ -25,7 +25,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/files"
 )
 
-// Error codes.
+// Error codes of failed registry operations.
 const (
 	CodeBadImage   = "bad_image"          // the image name is invalid
 	CodeDenied     = "registry_denied"    // the credentials are missing, expired or insufficient
@@ -72,7 +72,8 @@ func Parse(image string) (Reference, error) {
 	return r, nil
 }
 
-// certsDir has one subdirectory per registry, as Docker documents.
+// certsDir is Docker's certificate directory, which has one subdirectory per
+// registry.
 var certsDir = "/etc/docker/certs.d"
 
 // Options returns the client options for a registry.

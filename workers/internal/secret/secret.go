@@ -32,17 +32,17 @@ import (
 	"github.com/penstock-cd/penstock/workers/proc"
 )
 
-// Error codes.
+// Error codes for secrets that cannot be resolved.
 const (
-	CodeNotAllowed  = "secret_not_allowed" // the worker is not configured to read it
+	CodeNotAllowed  = "secret_not_allowed" // the worker is not configured to read the secret
 	codeDenied      = "secret_denied"      // the secret store denied access
-	codeMissing     = "secret_missing"     // it does not exist or is unusable
-	codeUnavailable = "secret_unavailable" // it cannot be read now
+	codeMissing     = "secret_missing"     // the secret does not exist or is unusable
+	codeUnavailable = "secret_unavailable" // the secret cannot be read right now
 )
 
-// Limits.
+// Limits on resolving a secret.
 const (
-	maxSize        = 64 << 10         // bytes, as for secret inputs; a variable can have 128 KiB
+	maxSize        = 64 << 10         // bytes, the same as for secret inputs; an environment variable can hold 128 KiB
 	resolveTimeout = 30 * time.Second // per secret
 )
 
@@ -72,7 +72,7 @@ func IsReference(text string) bool {
 func Resolve(ctx context.Context, reference string) (string, error) {
 	scheme, rest, _ := strings.Cut(reference, ":")
 	read := sources[scheme]
-	if read == nil { // do not echo it, because it may be the secret itself
+	if read == nil { // omit the reference from the error, because it may be a plaintext secret
 		return "", fail(codeMissing, "unsupported secret reference; use one of %s", strings.Join(slices.Sorted(maps.Keys(sources)), ":, ")+":")
 	}
 	return resolve(ctx, reference, rest, read)
@@ -173,7 +173,7 @@ func fromProgram(ctx context.Context, command string) (string, error) {
 	var out limitedBuffer
 	err := proc.Run(ctx, proc.Command{Args: args, Dir: os.TempDir(), Env: os.Environ(), Stdout: &out, Grace: time.Second})
 	switch _, failed := errors.AsType[*proc.ExitError](err); {
-	case failed: // omit its output, which may contain the value
+	case failed: // omit the program's output, which may contain the secret
 		return "", fail(codeUnavailable, "%v; run it as the worker's user to see why", err)
 	case ctx.Err() != nil:
 		return "", fail(codeUnavailable, "%v", err)

@@ -47,7 +47,7 @@ func fromVault(ctx context.Context, rest string) (string, error) {
 	return a.field(field)
 }
 
-// vault is a client for one request.
+// vault is a Vault API client that is used to resolve one reference.
 type vault struct {
 	address, namespace string
 	http               *http.Client
@@ -68,7 +68,7 @@ func newVault() (*vault, error) {
 		transport.TLSClientConfig = &tls.Config{RootCAs: pool}
 	}
 	c.http = &http.Client{Transport: transport, CheckRedirect: func(next *http.Request, via []*http.Request) error {
-		if len(via) > 1 || via[0].URL.Scheme != next.URL.Scheme { // a standby redirects to the active server, and the token is sent there
+		if len(via) > 1 || via[0].URL.Scheme != next.URL.Scheme { // allow one redirect, from a standby to the active server; the token is sent along
 			return errors.New("redirected more than once or to a different URL scheme")
 		}
 		return nil
@@ -95,7 +95,7 @@ func (c *vault) read(ctx context.Context, path string) (vaultResponse, error) {
 	}
 }
 
-// do sends a request.
+// do sends a request to the Vault API and decodes the response.
 func (c *vault) do(ctx context.Context, method, path, token string, body any) (a vaultResponse, err error) {
 	text, err := json.Marshal(body)
 	if err != nil {
@@ -124,7 +124,7 @@ func (c *vault) do(ctx context.Context, method, path, token string, body any) (a
 	if err == nil && a.status == http.StatusOK {
 		err = json.Unmarshal(text, &a)
 	} else {
-		json.Unmarshal(text, &a) // an error response; from a proxy it may not be JSON
+		json.Unmarshal(text, &a) // best effort: an error response from a proxy may not be JSON
 	}
 	if err != nil {
 		return a, fail(codeUnavailable, "cannot read Vault's response")

@@ -14,7 +14,7 @@ import (
 // fakeVault responds as Vault's documentation describes, and accepts one token.
 type fakeVault struct {
 	*httptest.Server
-	token  atomic.Value // string
+	token  atomic.Value // the accepted token, as a string
 	logins atomic.Int32
 	status atomic.Int32 // if not 0, the status of every response
 }
@@ -123,7 +123,7 @@ func TestTokensForVault(t *testing.T) {
 	wantValue(t, "vault:kv/checkout#dsn", value)
 	v.token.Store("another") // the old token has expired
 	wantError(t, "vault:kv/checkout#dsn", "secret_denied", "has expired")
-	write(t, file, "another\n") // an agent renews it
+	write(t, file, "another\n") // simulate a Vault agent that renews the token file
 	wantValue(t, "vault:kv/checkout#dsn", value)
 
 	t.Setenv("VAULT_ROLE_ID", "role")

@@ -4,8 +4,8 @@ package traceparent
 
 import "context"
 
-// Variable is where programs look for it:
-// https://opentelemetry.io/docs/specs/otel/context/env-carriers/.
+// Variable is the environment variable that passes the trace context to a program.
+// See https://opentelemetry.io/docs/specs/otel/context/env-carriers/.
 const Variable = "TRACEPARENT"
 
 type key struct{}

@@ -18,8 +18,8 @@ func (g *Graph) Loops(bound map[*Edge][]int) *Loops {
 	return l
 }
 
-// maxLoopSteps limits the search. Loops that are not proved bounded by then count as
-// unbounded.
+// maxLoopSteps limits the work of the loop search. Loops that are not proved bounded
+// within the limit count as unbounded.
 const maxLoopSteps = 20_000_000
 
 func (l *Loops) contains(e *Edge) bool {
@@ -58,7 +58,7 @@ func (l *Loops) removeBoundedEdges() bool {
 				continue
 			}
 			if part[i] == 0 || part[i] != part[e.To] {
-				delete(l.boundingStates, e) // not part of a cycle
+				delete(l.boundingStates, e) // the edge is not part of any cycle
 				continue
 			}
 			if slices.ContainsFunc(l.boundingStates[e], func(by int) bool { return part[by] == part[i] && !l.hasCycleAvoiding(e, by) }) {
@@ -110,7 +110,7 @@ func (l *Loops) Round(start int) []*Edge {
 // Components returns the strongly connected components of a graph in reverse
 // topological order, using Tarjan's algorithm.
 func Components(to [][]int) (found [][]int) {
-	order, low := make([]int, len(to)), make([]int, len(to)) // 0: not seen
+	order, low := make([]int, len(to)), make([]int, len(to)) // an order of 0 means that the node is unvisited
 	open := make([]bool, len(to))
 	var stack []int
 	next := 0

@@ -41,8 +41,8 @@ type Graph struct {
 	From    [][]*Edge // outgoing edges by state, in evaluation order
 }
 
-// Search does a breadth-first search along the edges that may accepts. It returns
-// the edge by which each state is first reached.
+// Search does a breadth-first search along the edges for which may returns true. It
+// returns the edge by which each state is first reached.
 func (g *Graph) Search(from int, may func(*Edge) bool) (by []*Edge) {
 	by = make([]*Edge, len(g.From))
 	for queue := []int{from}; len(queue) > 0; queue = queue[1:] {

@@ -161,7 +161,7 @@ func TestLoops_NeverMissesUnboundedLoop(t *testing.T) {
 			}
 		}
 		if len(f.Loops(maps.Clone(bound)).Parts()) > 0 {
-			continue // false positives are allowed
+			continue // Loops is conservative and may report a loop that is actually bounded
 		}
 		bounded++
 		if hasInfinitePath(f, bound) {

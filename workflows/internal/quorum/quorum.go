@@ -1,4 +1,5 @@
-// Package quorum matches users to the seats of a quorum.
+// Package quorum assigns users to the seats of a quorum. A seat is one required
+// approval from a given role.
 package quorum
 
 import (

@@ -16,7 +16,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/local"
 )
 
-// runFirstCommit takes the first commit as far as its approval.
+// runFirstCommit pushes the first commit and follows its run until the run requests
+// approval.
 func (s *walkthrough) runFirstCommit(ctx context.Context) {
 	n := s.narrator
 	n.printHeading("1. A commit arrives")
@@ -43,8 +44,8 @@ func visitedStates(v events.RunView) []string {
 	return list
 }
 
-// approveFirstCommit takes the first commit to production, prompting the user in
-// interactive mode.
+// approveFirstCommit approves the first commit and waits until it is in production.
+// In interactive mode, it prompts the user for the decision.
 func (s *walkthrough) approveFirstCommit(ctx context.Context) {
 	s.narrator.printHeading("2. Two people approve, and production is updated under traffic")
 	run := s.runs[0]
@@ -71,7 +72,7 @@ func (s *walkthrough) approveFirstCommit(ctx context.Context) {
 }
 
 // promptForDecision lets the user choose what to do and returns the run to approve.
-// If the user rejects the run, that is a new run of the same commit.
+// If the user rejects the run, it returns a new run of the same commit.
 func (s *walkthrough) promptForDecision(ctx context.Context, run string) string {
 	for triedAuthor := false; ; {
 		switch s.promptChoice(ctx) {
@@ -105,7 +106,7 @@ func (s *walkthrough) rejectAndPushAgain(ctx context.Context, run string) string
 	return newRun
 }
 
-// tryAuthorApproval checks that ana cannot approve her own change.
+// tryAuthorApproval checks that the demo user ana cannot approve her own change.
 func (s *walkthrough) tryAuthorApproval(ctx context.Context, run string) {
 	s.narrator.printStep("ana, who wrote the change, tries to approve it", "penstock approve "+run+" --credential "+s.credentialFile("ana"))
 	err := s.submitDecision(ctx, "ana", run, events.Approve, "trust me")

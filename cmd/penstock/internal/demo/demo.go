@@ -127,7 +127,7 @@ func (l dirLayout) workflowsDir() string  { return filepath.Join(l.dir, "workflo
 func (l dirLayout) repositoryDir() string { return filepath.Join(l.dir, "shop") }
 func (l dirLayout) logDir() string        { return filepath.Join(l.dir, "log") }
 
-// credentialFile returns the path of the named user's credentialFile.
+// credentialFile returns the path of the named user's credential file.
 func (l dirLayout) credentialFile(name string) string { return filepath.Join(l.dir, name+".json") }
 
 func (l dirLayout) environmentDir(name string) string { return filepath.Join(l.targetsDir(), name) }

@@ -11,8 +11,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// ledger counts the work in the runs' records, so that it can be compared with what
-// the deploy target actually started.
+// ledger counts the tasks and deployments in the runs' records, so that the counts
+// can be compared with the processes that the deploy target actually started.
 type ledger struct {
 	records  int
 	repeated int            // transitions or attempts that were recorded more than once
@@ -28,7 +28,7 @@ func newLedger() *ledger {
 
 // addRun counts the records of one run, given oldest first.
 func (l *ledger) addRun(stored []events.StoredRecord) {
-	environments := map[string]string{} // by ID of the deploy task
+	environments := map[string]string{} // environment names by deploy task ID
 	prev := ""
 	for i, st := range stored {
 		r := must(record.Decode(st.Record))

@@ -52,8 +52,8 @@ func (s *processManager) startServer(ctx context.Context) error {
 		if err == nil || ctx.Err() != nil || time.Now().After(deadline) {
 			return err
 		}
-		// After the kill, another socket, such as a client connection, may briefly hold the
-		// port.
+		// After the server is killed, another socket, such as a client connection, may
+		// briefly hold its port. Wait and retry.
 		select {
 		case <-ctx.Done():
 		case <-time.After(200 * time.Millisecond):
@@ -176,7 +176,7 @@ func (p *childProcess) stop() {
 		return
 	}
 	p.exitExpected.Store(true)
-	_ = p.Process.Signal(syscall.SIGTERM) // it may already have exited
+	_ = p.Process.Signal(syscall.SIGTERM) // an error means that the process has already exited
 	select {
 	case <-p.done:
 	case <-time.After(10 * time.Second):

@@ -28,7 +28,7 @@ type walkthrough struct {
 
 	commits       []commit
 	conns         []*bus.Conn
-	userConns     map[string]*bus.Conn // by name: marta, li, ana, the chat bot, and git, which publishes commits
+	userConns     map[string]*bus.Conn // connections by principal name, including the chat bot and the commit publisher
 	feed          *eventFeed
 	feedDone      sync.WaitGroup
 	client        *loadClient
@@ -91,7 +91,8 @@ func (s *walkthrough) runChapters(ctx context.Context) error {
 	return err
 }
 
-// verifyClaim prints a claim if ok is set, and aborts the demo otherwise.
+// verifyClaim prints a statement of the narration as a passed check if ok is true,
+// and aborts the demo otherwise.
 func (s *walkthrough) verifyClaim(ok bool, format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	if !ok {

@@ -11,7 +11,8 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// Target is a deploy target to benchmark.
+// Target holds the driver, settings and artifact builder of a deploy target under
+// benchmark.
 type Target struct {
 	Name      string // key in an environment definition, such as "local"
 	Driver    deploy.Driver

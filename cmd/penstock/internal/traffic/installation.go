@@ -33,10 +33,10 @@ type installation struct {
 }
 
 // benchDefinitions returns the YAML for the environment, one workflow for each
-// strategy, and a workflow that deploys the bad version. The versions to restore
-// keep the default bake and drain times.
+// strategy, and a workflow that deploys the version to roll back from. The workflows
+// for the strategies keep the default bake and drain times.
 func benchDefinitions(t Target) []byte {
-	target, _ := json.Marshal(map[string]any{t.Name: t.Settings}) // settings are JSON values
+	target, _ := json.Marshal(map[string]any{t.Name: t.Settings}) // cannot fail: the settings are JSON values
 	text := fmt.Appendf(nil, "apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: %s}\nspec: {target: %s}\n", environmentName, target)
 	workflow := func(name, strategy string, bake deploy.Span) {
 		if strategy == "canary" {

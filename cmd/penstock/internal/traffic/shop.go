@@ -21,7 +21,7 @@ import (
 
 const (
 	slowResponseTime = 200 * time.Millisecond
-	streamDuration   = time.Second // of an event stream or WebSocket
+	streamDuration   = time.Second // how long an event stream or WebSocket stays open
 	streamMessages   = 10          // per event stream or WebSocket
 )
 

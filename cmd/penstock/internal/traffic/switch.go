@@ -23,10 +23,10 @@ const (
 	switchInterval = 20 * time.Millisecond // between the requests of one client
 )
 
-// switchTimes holds how long the good version took to serve all traffic.
+// switchTimes holds how long it took until the restored version served all traffic.
 type switchTimes struct {
-	sinceHealthy time.Duration // from the first health check that any of its instances passed
-	total        time.Duration // from the start of the change
+	sinceHealthy time.Duration // measured from the first passed health check of any restored instance
+	total        time.Duration // measured from the start of the rollback
 }
 
 // switchLog records the responses that the clients received.
@@ -94,7 +94,8 @@ func (l *switchLog) request(ctx context.Context, client *http.Client, address st
 	if l.lastGood = sent; l.firstGood.IsZero() {
 		l.firstGood = received
 	}
-	// Response latency makes this estimate too late, so keep the earliest one.
+	// Estimate when the instance became healthy. Response latency can only make an
+	// estimate later, so keep the earliest one.
 	if at := received.Add(-healthyFor); healthyFor > 0 && (l.firstHealthy.IsZero() || at.Before(l.firstHealthy)) {
 		l.firstHealthy = at
 	}
@@ -119,11 +120,11 @@ func fetchVersion(ctx context.Context, client *http.Client, address string, prev
 	if err != nil || resp.StatusCode != http.StatusOK {
 		return "", 0
 	}
-	healthyFor, _ = time.ParseDuration(resp.Header.Get(headerHealthyFor)) // missing before the first health check
+	healthyFor, _ = time.ParseDuration(resp.Header.Get(headerHealthyFor)) // the header is absent before the first health check
 	return string(body), healthyFor
 }
 
-// These match the health check policy of the local and docker targets.
+// The baseline uses the same health check settings as the local and docker targets.
 const (
 	baselineChecks        = 3
 	baselineCheckInterval = 100 * time.Millisecond

@@ -37,7 +37,7 @@ const (
 // old and the store has no limit. A removed artifact keeps its entry, which records
 // the time of removal. Storing the artifact again replaces the entry.
 type Artifacts struct {
-	Work jetstream.JetStream // of the account that holds the artifacts
+	Work jetstream.JetStream // JetStream context of the account that holds the artifacts
 	// Needed returns the digests of the artifacts that must be kept.
 	Needed func(ctx context.Context) (map[string]bool, error)
 	Now    func() time.Time // time.Now when nil
@@ -48,8 +48,8 @@ type Artifacts struct {
 
 // artifact is an artifact's metadata entry in the store.
 type artifact struct {
-	subject string // of its entry
-	seq     uint64 // of its entry
+	subject string // subject of the metadata entry
+	seq     uint64 // stream sequence of the metadata entry
 	at      time.Time
 	info    jetstream.ObjectInfo
 }
@@ -150,7 +150,7 @@ func (a *Artifacts) remove(ctx context.Context, s jetstream.Stream, x artifact, 
 	switch {
 	case errors.As(err, &api) && (api.ErrorCode == jetstream.JSErrCodeStreamWrongLastSequence || api.ErrorCode == jetstream.JSErrCodeStreamWrongLastSequenceConstant):
 		return nil
-	case errors.As(err, &api): // the store is too full for the marker, so purge first
+	case errors.As(err, &api): // the store is too full to write the deletion marker, so purge the content first
 		err = errors.Join(content(), mark())
 	case err == nil:
 		err = content()

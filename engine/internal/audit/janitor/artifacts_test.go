@@ -18,7 +18,7 @@ import (
 func TestUnusedArtifactsAreRemoved(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
-	w := newBrokerFixture(t, 40<<20) // a quarter is for artifacts
+	w := newBrokerFixture(t, 40<<20) // artifacts get a quarter of the store, or 10 MiB
 	store, err := bus.NewArtifacts(w.b.Work)
 	if err != nil {
 		t.Fatal(err)
@@ -53,7 +53,7 @@ func TestUnusedArtifactsAreRemoved(t *testing.T) {
 	needed[live] = true
 	later = 400 * day
 	sweep()
-	is(idle, true) // there is room
+	is(idle, true) // an unused artifact is kept while there is space
 	stream, err := w.work.Stream(t.Context(), "OBJ_PENSTOCK_ARTIFACTS")
 	if err != nil {
 		t.Fatal(err)
@@ -78,16 +78,16 @@ func TestUnusedArtifactsAreRemoved(t *testing.T) {
 
 	put("b")
 	is(idle, true)
-	full := put("c") // 9 of 10 MiB
+	full := put("c") // the artifacts now use 9 of the 10 MiB
 	later = 0
 	sweep()
-	is(full, true) // too new: a record may not reference it yet
+	is(full, true) // a new artifact is kept, because a record may be about to refer to it
 	if _, _, err := store.Put(t.Context(), "x", strings.NewReader(strings.Repeat("d", 3<<20))); err == nil || !strings.Contains(err.Error(), "penstock server --max-store") {
 		t.Errorf("a full store: %v", err)
 	}
 	later = 2 * time.Hour
 	sweep()
-	is(idle, false) // the oldest
+	is(idle, false) // the oldest unused artifact is removed first
 	is(live, true)
 	put("e")
 }

@@ -35,8 +35,8 @@ const Every = time.Minute
 
 // Options configure a janitor.
 type Options struct {
-	Work jetstream.JetStream // of the account that holds the tasks
-	Ext  jetstream.JetStream // of the account that holds incoming events
+	Work jetstream.JetStream // JetStream context of the account that holds the tasks
+	Ext  jetstream.JetStream // JetStream context of the account that holds incoming events
 	// Mark returns the sequence up to which incoming events are recorded.
 	Mark func(ctx context.Context) (uint64, error)
 	Log  *slog.Logger
@@ -66,7 +66,7 @@ func sweepIngress(ctx context.Context, o Options) error {
 	}
 	st := s.CachedInfo().State
 	if mark > st.LastSeq {
-		return nil // the mark belongs to another stream; leave that to the router
+		return nil // the stream was recreated or truncated, which the event router handles
 	}
 	return purge(ctx, s, st, mark, "")
 }
@@ -127,7 +127,7 @@ func ackFloors(ctx context.Context, s jetstream.Stream) (map[string]uint64, erro
 	for c := range list.Info() {
 		place, all := strings.CutSuffix(c.Config.FilterSubject, ".*")
 		if !all || strings.Count(place, ".") != 3 || c.Config.AckPolicy != jetstream.AckExplicitPolicy {
-			continue // not one of ours
+			continue // not a task consumer that Penstock created
 		}
 		floor := c.AckFloor.Stream
 		if known, ok := out[place]; ok {

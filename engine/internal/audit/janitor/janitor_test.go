@@ -116,9 +116,9 @@ func (w *brokerFixture) streamState(js jetstream.JetStream, stream string) jetst
 
 func TestOnlyAcknowledgedTasksAreRemoved(t *testing.T) {
 	w := newBrokerFixture(t, 0)
-	w.publishTasks("default", "build", 3) // 1–3
-	w.publishTasks("default", "test", 3)  // 4–6
-	w.publishTasks("default", "build", 3) // 7–9
+	w.publishTasks("default", "build", 3) // sequences 1–3
+	w.publishTasks("default", "test", 3)  // sequences 4–6
+	w.publishTasks("default", "build", 3) // sequences 7–9
 	w.sweep()
 	if st := w.streamState(w.work, events.StreamTasks); st.Msgs != 9 {
 		t.Fatalf("%d of 9 tasks are left, and nobody took one", st.Msgs)
@@ -158,7 +158,7 @@ func TestTasksWithoutAConsumerAreKept(t *testing.T) {
 }
 
 func TestFullTaskStreamAcceptsMoreAfterSweep(t *testing.T) {
-	w := newBrokerFixture(t, 40<<20) // a tenth is for tasks
+	w := newBrokerFixture(t, 40<<20) // tasks get a tenth of the store, or 4 MiB
 	w.publishTasks("away", "build", 1)
 	w.publishTasks("default", "test", 0)
 	body := make([]byte, 100<<10)

@@ -60,8 +60,8 @@ const (
 // again. Removal is idempotent, and the mark is stored afterward.
 type Records struct {
 	Audit audit.Store
-	Log   jetstream.JetStream // of the account that holds LOG
-	Marks jetstream.KeyValue  // where the mark is kept
+	Log   jetstream.JetStream // JetStream context of the account that holds LOG
+	Marks jetstream.KeyValue  // stores the janitor's position in the audit log
 	// Passed returns, for each partition, the sequence up to which records have definitely
 	// been dispatched.
 	Passed    func(ctx context.Context) (map[int]uint64, error)
@@ -73,18 +73,19 @@ type Records struct {
 	dutyCycle float64           // defaultDutyCycle when 0
 }
 
-// recordsMark is the key of the mark.
+// recordsMark is the key under which the janitor stores its position in the audit
+// log.
 const recordsMark = "janitor.records"
 
-// position is the janitor's progress through the audit log. Each phase has a message
-// sequence, and a separate sequence for each partition that lags because its records
-// could not be removed yet.
+// position is the janitor's progress through the audit log. It has a message
+// sequence for each of the three kinds of records that are removed. Partitions whose
+// records could not be removed yet have their own, earlier sequences.
 type position struct {
-	Older     uint64         `json:"older"` // earlier records of ended aggregates are removed up to here
-	Last      uint64         `json:"last"`  // likewise for the last records of events
+	Older     uint64         `json:"older"` // progress in removing superseded records
+	Last      uint64         `json:"last"`  // progress in removing the last records of events
 	OlderLeft map[int]uint64 `json:"olderLeft,omitempty"`
 	LastLeft  map[int]uint64 `json:"lastLeft,omitempty"`
-	Runs      uint64         `json:"runs,omitempty"` // likewise for the last records of runs
+	Runs      uint64         `json:"runs,omitempty"` // progress in removing the last records of runs
 	RunsLeft  map[int]uint64 `json:"runsLeft,omitempty"`
 }
 
@@ -117,7 +118,7 @@ func (r *Records) Sweep(ctx context.Context) (more bool, err error) {
 		if passed[d.VP] < d.Seq {
 			return 0, errNotDispatched
 		}
-		return d.Seq, nil // remove the records before it
+		return d.Seq, nil // remove the aggregate's earlier records, but keep this one
 	})
 	last := func(d audit.Superseded) (uint64, error) {
 		if passed[d.VP] < d.Seq {
@@ -161,7 +162,8 @@ func (r *Records) Sweep(ctx context.Context) (more bool, err error) {
 	return false, err
 }
 
-// removeProbes removes the probes that the audit log has passed.
+// removeProbes removes the write probes from LOG that the audit log has already
+// accounted for.
 func (r *Records) removeProbes(ctx context.Context) error {
 	pos, err := audit.Position(ctx, r.Audit)
 	if err != nil {
@@ -286,7 +288,7 @@ func (s *sweep) remove(d audit.Superseded, below uint64) error {
 	began := time.Now()
 	m, err := s.log.GetMsg(s.ctx, d.Seq)
 	if errors.Is(err, jetstream.ErrMsgNotFound) || err == nil && (m.Subject != d.Subject || !bytes.Equal(m.Data, d.Data)) {
-		return nil // already removed with a later record, or lost
+		return nil // the superseding record was already removed, or was lost
 	}
 	if err != nil {
 		return fmt.Errorf("stream %s: record %d of %s: %w", events.StreamLog, d.Seq, d.Subject, err)
@@ -314,7 +316,8 @@ func (r *Records) loadPosition(ctx context.Context) (at position, rev uint64, er
 	return at, e.Revision(), nil
 }
 
-// storePosition stores the mark, unless another engine has updated it in the meantime.
+// storePosition saves the janitor's position, unless another engine has updated it
+// in the meantime.
 func (r *Records) storePosition(ctx context.Context, at position, rev uint64) error {
 	p, err := json.Marshal(at)
 	if err == nil {

@@ -236,7 +236,7 @@ func TestLastRunRecordIsKeptUntilLogIsOverLimit(t *testing.T) {
 	a.runState = ""
 	a.storeRun(idInSamePartition("done", 2), 1, false)
 	a.copyToAuditLog()
-	step("another one is newer", 1) // it was skipped
+	step("another one is newer", 1) // an earlier sweep skipped this record, and it is not revisited
 	if n, kept := a.countRecords(second), a.countRecords(glass); n != 0 || kept != 1 {
 		t.Errorf("%d records are left of an old run in a crowded LOG, want 0; %d of one with broken glass, want 1", n, kept)
 	}
@@ -355,8 +355,8 @@ func TestOlderRecordsStayWhenTheLastOneIsLost(t *testing.T) {
 	}
 }
 
-// I16: no record is removed from LOG unless it is in the audit log, regardless of
-// audit write failures and sweep timing.
+// No record is removed from LOG unless it is in the audit log, regardless of audit
+// write failures and sweep timing. This is invariant I16 in docs/reliability.md.
 func TestUnauditedRecordsAreNeverRemoved(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(3) {
@@ -407,7 +407,8 @@ func (a *recordsFixture) writeProbes(n int) {
 	}
 }
 
-// An idle LOG is probed. Probes do not count as lost records and do not accumulate.
+// The engine writes probes to an idle LOG. Probes do not count as lost records and
+// do not accumulate.
 func TestProbesLeaveNoGapAndAreRemovedOnceAudited(t *testing.T) {
 	t.Parallel()
 	a := newRecordsFixture(t)

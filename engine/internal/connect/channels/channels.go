@@ -32,7 +32,7 @@ type Options struct {
 	Post func(ctx context.Context, key, title string, tell record.Tell) error
 	News jetstream.KeyValue      // stores the pending items and progress of digests
 	Link func(run string) string // returns a run's URL, or "" if the server's URL is unknown
-	Skip string                  // the workflow that only delivers messages; its runs are ignored
+	Skip string                  // name of the workflow that only delivers messages; its runs are ignored
 	Now  func() time.Time
 	Log  *slog.Logger
 }
@@ -56,7 +56,7 @@ func (m *Mirror) Shows(e *events.Event) bool {
 // notification is a message about a run that is due to be sent to a channel.
 type notification struct {
 	channel string
-	key     string // identifies the occasion, for deduplication
+	key     string // identifies the reason for the notification, for deduplication
 	message record.Tell
 }
 

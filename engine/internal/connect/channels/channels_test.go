@@ -168,7 +168,7 @@ func TestDigest_ReportsEachRunOnce(t *testing.T) {
 	assertSent(t, digests(), fmt.Sprintf("Digest for daily daily: digest %d false %s", due().Unix(), text))
 	assertSent(t, digests())
 	o.now = o.now.Add(24 * time.Hour)
-	assertSent(t, digests()) // no new runs
+	assertSent(t, digests()) // no digest is sent without new runs
 
 	o.updateRun(t, &run.State{ID: "r5", Workflow: "x", Phase: "done", Outcome: "failed"}, connect.Shown{}, events.RunFinished)
 	cat := o.Catalog()

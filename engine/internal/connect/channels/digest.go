@@ -97,7 +97,7 @@ func (m *Mirror) sendDigestIfDue(ctx context.Context, ch *workflows.Channel, due
 	var d digestState
 	e, err := m.News.Get(ctx, stateKeyPrefix+events.Token(name))
 	switch {
-	case errors.Is(err, jetstream.ErrKeyNotFound): // a new digest starts from now
+	case errors.Is(err, jetstream.ErrKeyNotFound): // this channel's digest is new, so only record when its first period starts
 		return m.saveDigestState(ctx, name, digestState{At: due})
 	case err != nil:
 		return err

@@ -15,7 +15,7 @@ import (
 type bitbucketCloud struct{ *Client }
 
 const (
-	maxCloudStatusKey       = 40 // in characters
+	maxCloudStatusKey       = 40 // maximum length in characters
 	maxBitbucketDescription = 255
 )
 
@@ -34,7 +34,8 @@ func (bitbucketCloud) updateDeployment(context.Context, commitRef, *runReport, *
 	return nil
 }
 
-// findMergeRequest works only if the Pull Request Commit Links app is installed.
+// findMergeRequest returns the number of the pull request that contains a commit, or
+// 0. It works only if the Pull Request Commit Links app is installed.
 func (b bitbucketCloud) findMergeRequest(ctx context.Context, at commitRef) (int64, error) {
 	return ignoreNotFound(b.firstItemInt(ctx, at, "id", "commit/%s/pullrequests", at.SHA))
 }

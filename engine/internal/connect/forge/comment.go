@@ -20,7 +20,7 @@ import (
 // commentState is the stored state of a run's merge request comment.
 type commentState struct {
 	Request int64  `json:"request,omitempty"` // merge request number
-	Looked  phase  `json:"looked,omitempty"`  // the run's phase at the last lookup that found no merge request
+	Looked  phase  `json:"looked,omitempty"`  // the run's phase when a merge request lookup last found nothing
 	Comment int64  `json:"comment,omitempty"`
 	Text    string `json:"text,omitempty"` // hash of this run's section
 	Gone    bool   `json:"gone,omitempty"` // a user deleted the comment
@@ -36,7 +36,7 @@ func (m *Mirror) publishComment(ctx context.Context, s *publishedState, r *runRe
 	}
 	if s.Said.Request == 0 {
 		if s.Said.Looked != "" && (s.Said.Looked.isFinal() || !r.phase.isFinal()) {
-			return nil // look up only twice: when the run first deserves a comment, and when it ends
+			return nil // look for the merge request only twice: when the run first needs a comment, and when it ends
 		}
 		var err error
 		if s.Said.Request, err = m.provider.findMergeRequest(ctx, *s.At); err != nil {
@@ -76,7 +76,7 @@ func (m *Mirror) commentLock(s *publishedState) *sync.Mutex {
 }
 
 // deservesComment reports whether a run is waiting, has failed or has finished a
-// deployment. Other runs get no comment.
+// deployment. Other runs get no merge request comment.
 func deservesComment(s *publishedState, r *runReport) bool {
 	return r.phase == phaseWaiting || r.phase == phaseFailed || slices.ContainsFunc(s.Places, func(p *deploymentState) bool { return p.Phase == phaseSucceeded || p.Phase == phaseFailed })
 }
@@ -122,7 +122,7 @@ func (m *Mirror) findOwnComment(ctx context.Context, s *publishedState, mark str
 		return found, err
 	}
 	err = m.client.listComments(ctx, *s.At, m.provider.commentAPI(), s.Said.Request, func(c requestComment) bool {
-		if strings.HasPrefix(c.text, mark) && (found.id == 0 || c.id < found.id) { // later ones are copies
+		if strings.HasPrefix(c.text, mark) && (found.id == 0 || c.id < found.id) { // use the oldest comment with the marker; later ones are copies
 			found = c
 		}
 		return true

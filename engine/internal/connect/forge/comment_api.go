@@ -12,8 +12,8 @@ import (
 // are format strings that take the merge request number and the comment ID.
 type commentEndpoints struct {
 	collectionPath, itemPath string
-	listPath                 string                            // path to list all, if that is a different one
-	updateMethod             string                            // HTTP method
+	listPath                 string                            // path for listing comments, if it differs from the path for creating one
+	updateMethod             string                            // HTTP method for updating a comment
 	textField                string                            // JSON path of a comment's text
 	encodeBody               func(c requestComment) jsonObject // builds the request to create or update a comment
 }

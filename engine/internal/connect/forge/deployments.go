@@ -43,7 +43,7 @@ func (ps *deploymentList) applyEvents(r *events.RunView, news []events.Event) {
 	for i := range news {
 		h, err := events.DecodeHappening(&news[i])
 		if err != nil {
-			continue // written by a newer version
+			continue // skip an event that a newer version wrote in an unknown format
 		}
 		switch news[i].Type {
 		case events.ApprovalRequested:
@@ -93,8 +93,9 @@ func (ps deploymentList) closeUnfinished(outcome string) {
 	}
 }
 
-// deployStates returns the set of states that deploy. Holding an environment's lock
-// is not enough, because other tasks take it too.
+// deployStates returns the set of workflow states that deploy. A state that holds an
+// environment's lock does not necessarily deploy, because other tasks take the lock
+// too.
 func deployStates(r *events.RunView, news []events.Event) map[string]bool {
 	found := map[string]bool{}
 	for _, t := range r.Tasks {

@@ -30,7 +30,7 @@ func newFakeBitbucketCloud(t *testing.T) *fakeForge {
 			return 201, jsonMap{}
 		})
 		handle("GET /commit/{sha}/pullrequests", func(*http.Request, jsonMap) (int, any) {
-			if !f.merged { // the response is the same if the app is not installed
+			if !f.merged { // Bitbucket also returns 404 if the Pull Request Commit Links app is not installed
 				return 404, jsonMap{"type": "error", "error": jsonMap{"message": "Resource not found"}}
 			}
 			return 200, bitbucketList(jsonMap{"id": 7})

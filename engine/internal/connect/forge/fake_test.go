@@ -21,23 +21,23 @@ const commitSHA = "1f2e3d4c5b6a79880123456789abcdef01234567"
 type fakeForge struct {
 	*httptest.Server
 	mu           sync.Mutex
-	published    []string // "status penstock/release pending: …"
+	published    []string // lines such as "status penstock/release pending: …"
 	requestCount int
 	intercept    func(w http.ResponseWriter, r *http.Request) bool // returns true if it handled the request
 	dropResponse func(r *http.Request) bool                        // reports whether to process a request but fail its response
 
 	statusCount      int
-	lastStatusState  string // of the latest commit status
+	lastStatusState  string
 	releaseStatusURL string // target URL of the release workflow's status
 	deployments      []*fakeDeployment
 	comments         []*fakeComment
-	merged           bool // merge request 7 introduced the commit
+	merged           bool // whether the commit belongs to merge request 7
 }
 
 type fakeDeployment struct {
 	id                 int
 	environment, state string
-	identity           any // what the client uses to recognize it: a payload or a creation time
+	identity           any // how the client recognizes the deployment: by its payload or its creation time
 }
 
 type fakeComment struct {
@@ -112,7 +112,7 @@ func (l paginatedList) selectPage(w http.ResponseWriter, r *http.Request) any {
 		w.Header().Set("Link", fmt.Sprintf(`<http://%s%s?%s>; rel="next"`, r.Host, r.URL.Path, q.Encode()))
 		rest = rest[:size]
 	}
-	return append([]any{}, rest...) // never null
+	return append([]any{}, rest...) // encode an empty page as [] rather than null
 }
 
 func toPaginatedList[T any](items []T) (l paginatedList) {

@@ -30,10 +30,10 @@ type commitRef struct {
 type runReport struct {
 	runID              string
 	started            time.Time
-	statusName         string // context of the commit status
+	statusName         string // name of the commit status (its "context" on GitHub)
 	title              string
 	phase              phase
-	reason             string // one line
+	reason             string // one-line explanation of the run's status
 	link               string // the run's URL; empty if the server's URL is unknown
 	previousPipelineID int64  // GitLab only: the pipeline of the previous status
 	pipelineID         int64  // GitLab only: set by setCommitStatus for the next call
@@ -54,5 +54,5 @@ type deploymentState struct {
 type requestComment struct {
 	id      int64
 	text    string
-	version int // Bitbucket Data Center requires it for updates
+	version int // comment version, which Bitbucket Data Center requires for updates
 }

@@ -16,9 +16,9 @@ type gitLab struct{ *Client }
 
 const maxGitLabDescription = 255 // in characters
 
-// setCommitStatus keeps using the pipeline of its first call. Otherwise GitLab
-// would add later statuses to a newer pipeline of the same commit, and the old
-// pipeline would run forever.
+// setCommitStatus posts every status of a run to the pipeline that its first status
+// went to. Otherwise GitLab would add later statuses to a newer pipeline of the same
+// commit, and the old pipeline would run forever.
 func (g gitLab) setCommitStatus(ctx context.Context, at commitRef, r *runReport) error {
 	in := jsonObject{"state": gitLabStatusStates[r.phase], "name": r.statusName, "description": forgeapi.Line(r.reason, maxGitLabDescription), "target_url": r.link}
 	if !r.phase.isFinal() { // GitLab keeps the description until the state changes, so the reason could go stale
@@ -30,7 +30,7 @@ func (g gitLab) setCommitStatus(ctx context.Context, at commitRef, r *runReport)
 	var made forgeapi.Payload
 	err := g.doInRepo(ctx, at, http.MethodPost, in.omitEmpty(), &made, "statuses/%s", at.SHA)
 	if r.pipelineID = made.Int("pipeline_id"); err != nil && strings.Contains(err.Error(), "Cannot transition status") {
-		r.pipelineID, err = r.previousPipelineID, nil // the status is already in or past that state
+		r.pipelineID, err = r.previousPipelineID, nil // not an error: the commit status has already reached or passed the requested state
 	}
 	return err
 }
@@ -40,7 +40,7 @@ func (g gitLab) updateDeployment(ctx context.Context, at commitRef, r *runReport
 	if status == "" || p.ID == 0 && (p.Phase == phaseCanceled || p.Phase == phaseRolledBack) || p.ID != 0 && p.Phase == phaseRunning {
 		return nil // GitLab cannot return a finished deployment to running, but its outcome can still change
 	}
-	var d forgeapi.Payload // GitLab's deployment
+	var d forgeapi.Payload // the deployment as GitLab returns it
 	var err error
 	if p.ID == 0 {
 		if d, err = g.findDeployment(ctx, at, r, p); err != nil {

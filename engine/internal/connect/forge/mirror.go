@@ -34,7 +34,7 @@ const (
 // comment on the merge request that introduced the commit.
 type Mirror struct {
 	opts           Options
-	connectionName string // of the connection
+	connectionName string
 	noComments     bool   // do not write comments
 	markerKey      []byte // HMAC key for comment markers
 	client         *Client
@@ -67,7 +67,7 @@ func Mirrors(o Options) map[string]connect.Mirror {
 			o.Log.Warn("cannot publish runs to Git provider", "error", err)
 			continue
 		}
-		key, _ := c.Secret(connect.SecretWebhook) // without a secret, the markers are the same on every server
+		key, _ := c.Secret(connect.SecretWebhook) // without a secret, the key is empty and comment markers are the same on every server
 		all[c.Name] = &Mirror{opts: o, connectionName: c.Name, noComments: c.NoComments, markerKey: []byte(key), client: client, provider: newProvider(client), deniedUntil: map[string]time.Time{}}
 	}
 	return all
@@ -81,7 +81,7 @@ type publishedState struct {
 	At     *commitRef     `json:"at,omitempty"`
 	Below  bool           `json:"below,omitempty"` // the parent run reports on the same commit
 	Places deploymentList `json:"places,omitempty"`
-	Phase  phase          `json:"phase,omitempty"` // of the last commit status
+	Phase  phase          `json:"phase,omitempty"` // phase reported in the last commit status
 	Reason string         `json:"reason,omitempty"`
 	Sent   int            `json:"sent,omitempty"` // number of commit statuses sent
 	SentAt time.Time      `json:"sentAt,omitzero"`
@@ -93,7 +93,7 @@ type publishedState struct {
 func (m *Mirror) Update(ctx context.Context, c connect.Change) (connect.Shown, error) {
 	var s publishedState
 	if c.Before != nil && json.Unmarshal(c.Before, &s) != nil {
-		s = publishedState{} // written by a newer version; existing deployments and comments are found again
+		s = publishedState{} // discard state written by a newer version; existing deployments and comments are looked up again
 	}
 	s.Places.applyEvents(c.Run, c.News)
 	if s.At == nil {

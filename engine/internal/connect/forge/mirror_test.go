@@ -277,7 +277,7 @@ func TestMirror_MissingPermissionDisablesOneFeature(t *testing.T) {
 		t.Errorf("it says %v", err)
 	}
 	asked := f.requestCount
-	l.finish(events.Succeeded, "Succeeded") // deployments are now skipped, without an error
+	l.finish(events.Succeeded, "Succeeded") // after the denial, the mirror skips deployments without reporting an error
 	if got := f.takePublished(); len(got) != 4 || f.requestCount-asked != 3 {
 		t.Errorf("with %d requests it has shown %q", f.requestCount-asked, got)
 	}
@@ -285,7 +285,7 @@ func TestMirror_MissingPermissionDisablesOneFeature(t *testing.T) {
 
 func TestMirror_RunsOfOneCommitShareComment(t *testing.T) {
 	f := newFakeGitHub(t)
-	for i := range 250 { // the comment is on the third page
+	for i := range 250 { // add enough comments to put Penstock's on the third page
 		f.comments = append(f.comments, &fakeComment{ID: 1000 + i, Body: "a word"})
 	}
 	first, second := newMirroredRun(t, connect.GitHub, f), newMirroredRun(t, connect.GitHub, f)

@@ -10,12 +10,12 @@ import (
 type phase string
 
 const (
-	phaseWaiting    phase = "waiting" // for approval, or to enter an environment
+	phaseWaiting    phase = "waiting" // waiting for approval, or to enter an environment
 	phaseRunning    phase = "working"
 	phaseSucceeded  phase = "succeeded"
 	phaseFailed     phase = "failed"
 	phaseCanceled   phase = "cancelled"
-	phaseRolledBack phase = "undone" // deployments only
+	phaseRolledBack phase = "undone" // applies only to deployments
 )
 
 func (p phase) isFinal() bool { return p != phaseWaiting && p != phaseRunning }

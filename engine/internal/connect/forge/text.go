@@ -17,7 +17,7 @@ import (
 type commentSection struct {
 	name    string
 	runID   string
-	started int64 // Unix seconds
+	started int64 // start time of the run, in Unix seconds
 	text    string
 }
 

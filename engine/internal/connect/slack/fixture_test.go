@@ -21,8 +21,8 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// fakeEngine has one run, which needs two approvals. Ana is the author of the
-// change.
+// fakeEngine simulates an engine with one run, which needs two approvals. Ana is the
+// author of the change.
 type fakeEngine struct {
 	mu         sync.Mutex
 	run        events.RunView
@@ -200,7 +200,7 @@ func newFixture(t *testing.T, sockets int) *fixture {
 		return http.StatusOK
 	}
 	o.emitEvent(events.RunStarted, events.Happening{})
-	if err := o.memory.Save(t.Context(), 1); err != nil { // start the mirror after that event, not at the end of the log
+	if err := o.memory.Save(t.Context(), 1); err != nil { // start the mirror after the RunStarted event instead of at the end of the log
 		t.Fatal(err)
 	}
 	for range sockets {

@@ -25,9 +25,9 @@ const responseTimeout = 20 * time.Second
 // visible only to that user.
 type userSession struct {
 	*App
-	username    string      // as defined in Roles
-	callEngine  connect.Ask // with this user's permissions
-	responseURL string      // Slack accepts the response here
+	username    string      // the Penstock user name, as defined in Roles
+	callEngine  connect.Ask // calls the engine with this user's permissions
+	responseURL string      // URL to which responses to the user are posted
 }
 
 // authenticate maps a Slack workspace ID and user ID to a Penstock user. Display

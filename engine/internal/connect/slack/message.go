@@ -106,7 +106,7 @@ func (a *App) describeChanges(ctx context.Context, ask connect.Ask, run *events.
 	}
 	var changes events.Changes
 	if err := ask(ctx, events.VerbChanges, events.AskChanges{Run: run.ID}, &changes); err != nil {
-		changes.Changes = nil // optional: the bound values already identify the content
+		changes.Changes = nil // the commit list is optional, because the values above already identify what is approved
 	}
 	for _, c := range changes.Changes {
 		if c.Commit == "" {
@@ -169,7 +169,7 @@ func describeRequirements(run *events.RunView, open *events.WaitReason) []string
 }
 
 // isPartlySatisfied reports whether r is a failing requirement that has no message
-// of its own and of which only a part depends on approvers.
+// of its own and that depends only partly on approvers.
 func isPartlySatisfied(r events.RuleReason) bool {
 	if r.Value == true || r.Missing != "" || r.Name == "auto" || r.Name == "reject" {
 		return false

@@ -24,8 +24,9 @@ var messageEventTypes = []string{events.RunFinished, events.RunHeld, events.RunA
 	events.EnvironmentQueued, events.EnvironmentGranted, events.EnvironmentClosed, events.EnvironmentOpened, events.GlassBroken,
 	events.DeploymentStep, events.DeploymentJudged}
 
-// Shows reports whether an event may change a message. Most runs have no message,
-// and that is cached so that they are not loaded for every event.
+// Shows reports whether an event may change a Slack message. It caches which runs
+// have no message, as most do not, so that those runs are not loaded for every
+// event.
 func (a *App) Shows(e *events.Event) bool {
 	if e.Type == events.Notification {
 		if h, err := events.DecodeHappening(e); err != nil || a.slackChannelFor(h.Channel) == "" {
@@ -59,10 +60,10 @@ type postedMessage struct {
 	TS      string    `json:"ts,omitempty"`      // Slack's message ID; empty until it is posted
 	Hash    string    `json:"hash,omitempty"`    // hash of the content
 	Own     string    `json:"own,omitempty"`     // custom markup from the workflow's author
-	Covers  time.Time `json:"covers,omitzero"`   // notifications up to this time need no reply
+	Covers  time.Time `json:"covers,omitzero"`   // the message reflects notifications up to this time, so they need no thread reply
 	Replied string    `json:"replied,omitempty"` // ID of the last event that got a reply
-	Changed time.Time `json:"changed,omitzero"`  // when it was last posted or updated
-	Refusal string    `json:"refusal,omitempty"` // why it has not been posted yet
+	Changed time.Time `json:"changed,omitzero"`  // when the message was last posted or updated
+	Refusal string    `json:"refusal,omitempty"` // why Slack rejected the message, if it is not posted yet
 }
 
 // Outcome reads the state stored by Update and reports whether the message was

@@ -51,13 +51,14 @@ func (u *channelUpdate) formatReply(ctx context.Context, e *events.Event) (text 
 	}
 	open := pendingApproval(u.Run)
 	if u.lastNotification.Content != "" && (open == nil || open.Content != u.lastNotification.Content) || u.Run.Outcome == events.Succeeded {
-		return "", false // out of date, and the message already shows the result
+		return "", false // the notification is out of date, and the run's message already shows the result
 	}
 	text = u.customMarkup(u.lastNotification)
 	if text == "" {
 		text = statusLine(u.Run)
 	}
-	// The engine adds every reason except a reminder to the text of a template.
+	// Append the reason unless the text already has it. The engine adds the reason to
+	// text from a template, except for reminders.
 	if n := u.lastNotification; n.Reason == events.Reminder || n.Standard && n.Reason != "" {
 		text += " (" + escapeLine(n.Reason) + ")"
 	}
@@ -67,7 +68,8 @@ func (u *channelUpdate) formatReply(ctx context.Context, e *events.Event) (text 
 	return text, true
 }
 
-// describeDecision returns a decision as a predicate, such as "approved".
+// describeDecision returns a verb phrase that describes a decision, such as
+// "approved".
 func describeDecision(h *events.Happening) string {
 	if h.Decision == events.Delegate {
 		return render.Decision(h.Decision) + " to " + h.To

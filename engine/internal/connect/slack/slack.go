@@ -92,7 +92,7 @@ func Check(ctx context.Context, c connect.Connection) (workspace string, err err
 		return "", fmt.Errorf("cannot verify the bot token (xoxb-…): %w", a.classifyError(err, ""))
 	}
 	if app, _ := c.Secret(connect.SecretApp); app != "" {
-		if _, _, err := api.StartSocketModeContext(ctx); err != nil { // the only way to check this token's permissions
+		if _, _, err := api.StartSocketModeContext(ctx); err != nil { // opening a socket is the only way to check the app token's permissions
 			return "", fmt.Errorf("cannot verify the app-level token (xapp-…): %w", a.classifyError(err, ""))
 		}
 	}

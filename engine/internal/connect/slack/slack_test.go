@@ -139,7 +139,8 @@ func TestTemplate_KeepsMentionsAndEscapesValues(t *testing.T) {
 	}
 }
 
-// A digest covers many runs, so the run that delivers it is not shown.
+// A digest covers many runs, so its message shows only the digest text and not the
+// run that delivers it.
 func TestCarrierRun_ShowsOnlyItsText(t *testing.T) {
 	o := newFixture(t, 0)
 	o.run.Workflow = "carrier"
@@ -171,7 +172,8 @@ func TestUpdate_ThrottlesRunningTasks(t *testing.T) {
 	}
 }
 
-// The fake server enforces Slack's length limits.
+// Long values are truncated to Slack's length limits, which the fake server
+// enforces.
 func TestUpdate_TruncatesLongValues(t *testing.T) {
 	o := newFixture(t, 0)
 	o.run.Title = strings.Repeat("<long> ", 100)
@@ -196,7 +198,8 @@ func TestUpdate_TruncatesLongValues(t *testing.T) {
 	}
 }
 
-// Slack is down while a run requests approval, receives one and sends a reminder.
+// No message is lost or duplicated if Slack is down while a run requests approval,
+// receives one approval and sends a reminder.
 func TestOutage_NoLostOrDuplicateMessages(t *testing.T) {
 	o := newFixture(t, 0)
 	away := slacktest.Failure{Status: 503}
@@ -212,7 +215,7 @@ func TestOutage_NoLostOrDuplicateMessages(t *testing.T) {
 	if err := o.clientFor("li")(t.Context(), events.VerbDecide, events.Decide{ID: "1", Content: "sha256:one", Decision: events.Approve, Comment: "good"}, nil); err != nil {
 		t.Fatal(err)
 	}
-	o.Fail("chat.postMessage", slacktest.Failure{}, away) // the message succeeds, but the first attempt at the comment fails
+	o.Fail("chat.postMessage", slacktest.Failure{}, away) // posting the message succeeds, but the first attempt to post the thread reply fails
 	o.startMirror()
 	m := o.waitForMessage("1 more lead")
 	o.Until("the comment", func() bool { return len(o.Replies(m.TS)) == 1 })
@@ -265,7 +268,7 @@ func TestListen_ReconnectsBeforeDisconnect(t *testing.T) {
 	o.Disconnect("refresh_requested")
 	o.Until("another socket", func() bool { return o.Sockets() == 2 })
 	again := o.Click("ULI", m, "approve")
-	o.Disconnect("") // the acknowledgment may have been lost
+	o.Disconnect("") // drop the socket, so that Slack may miss the acknowledgment and resend the click
 	o.Until("a new socket", func() bool { return o.Sockets() == 1 })
 	again()
 	o.waitForMessage("1 more lead")

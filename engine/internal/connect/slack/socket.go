@@ -17,7 +17,7 @@ import (
 // Socket Mode timing.
 const (
 	socketReadTimeout     = time.Minute      // Slack sends a ping every few seconds
-	disconnectGracePeriod = 15 * time.Second // from Slack's disconnect warning to the close
+	disconnectGracePeriod = 15 * time.Second // time between Slack's disconnect warning and closing the connection
 	stableConnectionAge   = time.Minute      // a connection that lasts this long resets the backoff
 	maxReconnectDelay     = 5 * time.Minute
 )

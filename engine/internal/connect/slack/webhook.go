@@ -49,7 +49,7 @@ func (a *App) Webhook(ctx context.Context, header http.Header, body []byte) erro
 		for name := range form {
 			fields[name] = form.Get(name)
 		}
-		delete(fields, "is_enterprise_install") // a string in the form, but a boolean in JSON
+		delete(fields, "is_enterprise_install") // drop this field: it is a string in the form, but the JSON decoder expects a boolean
 		p, err := json.Marshal(fields)
 		if err != nil {
 			return err

@@ -96,7 +96,8 @@ func (r *fakeRun) serveRequest(_ context.Context, _ string, request, result any)
 	return nil
 }
 
-// A collector that is down or rate limiting receives every span later, once.
+// If the collector is down or rate limiting, every span is delivered later, exactly
+// once.
 func TestMirror_RetriesUnavailableCollector(t *testing.T) {
 	var status int
 	var got []string
@@ -154,7 +155,7 @@ func TestMirror_RetriesUnavailableCollector(t *testing.T) {
 		t.Errorf("after days without a collector: %v", err)
 	}
 	status = 0
-	for range 2 { // the second time there is nothing new
+	for range 2 { // the second update has no new spans to send
 		if err := update(); err != nil {
 			t.Fatal(err)
 		}

@@ -67,7 +67,7 @@ func (m *Mirror) Update(ctx context.Context, c connect.Change) (s connect.Shown,
 	return s, err
 }
 
-// readEvents applies the run's events that the trail has not seen yet.
+// readEvents reads the run's new events and applies them to t.
 func (m *Mirror) readEvents(ctx context.Context, t *trail) error {
 	for {
 		var page events.EventPage

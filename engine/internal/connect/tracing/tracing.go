@@ -70,7 +70,8 @@ func derive(parts ...any) [sha256.Size]byte {
 	return sha256.Sum256(text)
 }
 
-// traceOf returns the trace ID of a leg of a run. ends is how many times the run
+// traceOf returns the trace ID for one leg of a run. A leg is the part of a run
+// between long waits, and each has its own trace. ends is how many times the run
 // finished before, since a user can retry it.
 func traceOf(run string, ends int, leg string) (id [16]byte) {
 	sum := derive("trace", run, ends, leg)
@@ -84,7 +85,7 @@ func spanOf(parts ...any) (id [8]byte) {
 	return id
 }
 
-// rootOf returns the root span of a leg.
+// rootOf returns the root span of the trace for one leg of a run (see traceOf).
 func rootOf(run string, ends int, leg string) spanRef {
 	trace := traceOf(run, ends, leg)
 	return spanRef{trace, spanOf("root", hex.EncodeToString(trace[:]))}
@@ -103,10 +104,12 @@ func (t *Tracer) sampled(run string) bool {
 	return float64(binary.BigEndian.Uint64(id[8:])>>1) < t.ratio*math.MaxInt64
 }
 
-// legOf names the leg that starts with a visit to a state.
+// legOf returns the name of a trace segment (leg) that starts when the run enters a
+// state.
 func legOf(state string, visit int) string { return fmt.Sprintf("%s#%d", state, visit) }
 
-// midVisitLegOf names the leg that starts during a visit, after a long wait.
+// midVisitLegOf returns the name of a trace segment (leg) that starts after a long
+// wait within a state.
 func midVisitLegOf(state string, visit int) string { return legOf(state, visit) + "+" }
 
 // progress is the part of a run's state that determines its trace.
@@ -120,8 +123,8 @@ type progress struct {
 	} `json:"path"`
 }
 
-// trace returns the ID of the run's trace at the given time. It must match what a
-// trail computes.
+// trace returns the ID of the run's trace at the given time. It must match the ID
+// that the trail type derives from the run's events.
 func (p *progress) trace(run string, now int64) [16]byte {
 	leg, ends := "", p.Ends
 	if p.Phase == "finally" { // Ends already counts this end, but the run is still finishing
@@ -146,7 +149,7 @@ func Of(r *record.Record) string {
 
 func traceAt(r *record.Record) [16]byte {
 	var p progress
-	_ = json.Unmarshal(r.State, &p) // without a state, use the first leg
+	_ = json.Unmarshal(r.State, &p) // if the record has no readable state, use the run's first trace
 	return p.trace(r.ID, r.T)
 }
 

@@ -97,7 +97,7 @@ func (p *runDriver) applyInput(delay time.Duration, in record.Input) {
 		p.trail.applyEvent(e.Type, p.s.Now, &e.Data)
 		p.content = cmp.Or(e.Data.Content, p.content)
 	}
-	memory, err := json.Marshal(p.trail) // as between two updates
+	memory, err := json.Marshal(p.trail) // round-trip the trail through JSON, as the mirror does between updates
 	if err == nil {
 		next := &trail{run: "r1", workflow: "shop", spans: p.trail.spans}
 		err = json.Unmarshal(memory, next)

@@ -14,14 +14,14 @@ type trail struct {
 	Read     uint64              `json:"read,omitempty"` // cursor after the last event applied
 	Ends     int                 `json:"ends,omitempty"`
 	Leg      string              `json:"leg,omitempty"`
-	From     int64               `json:"from,omitempty"`  // when the leg started; 0 once its root span has ended
-	Used     bool                `json:"used,omitempty"`  // the leg's root has child spans
-	Busy     int64               `json:"busy,omitempty"`  // when work in the leg last ended
-	Links    []spanRef           `json:"links,omitempty"` // links for the leg's root
-	Next     []spanRef           `json:"next,omitempty"`  // links for the next leg's root
-	In       int64               `json:"in,omitempty"`    // when the last state was entered
-	At       *visit              `json:"at,omitempty"`    // that state
-	Open     map[string]openSpan `json:"open,omitempty"`  // attempts by path, and waits
+	From     int64               `json:"from,omitempty"`  // when the current trace started; 0 once its root span has ended
+	Used     bool                `json:"used,omitempty"`  // whether the current trace's root span has child spans
+	Busy     int64               `json:"busy,omitempty"`  // when the run last finished work in the current trace
+	Links    []spanRef           `json:"links,omitempty"` // span links for the current trace's root span
+	Next     []spanRef           `json:"next,omitempty"`  // span links for the next trace's root span
+	In       int64               `json:"in,omitempty"`    // when the run entered its latest state
+	At       *visit              `json:"at,omitempty"`    // the run's visit to its latest state
+	Open     map[string]openSpan `json:"open,omitempty"`  // unfinished spans: attempts, keyed by path, and waits
 	run, url string
 	workflow string
 	spans    []*trace.Span
@@ -32,7 +32,7 @@ type visit struct {
 	State  string `json:"s"`
 	Visit  int    `json:"n"`
 	From   int64  `json:"t"`           // start of the span; after a long wait, later than the state's entry
-	Worked bool   `json:"w,omitempty"` // tasks were published
+	Worked bool   `json:"w,omitempty"` // whether the state published any tasks
 	Left   bool   `json:"l,omitempty"`
 	Notes  []note `json:"e,omitempty"`
 	Waits  []note `json:"q,omitempty"`
@@ -46,22 +46,22 @@ type note struct {
 	Words map[string]string `json:"w,omitempty"`
 }
 
-const maxNotes = 128 // per span, as in the SDKs
+const maxNotes = 128 // maximum events per span, as in the OpenTelemetry SDKs
 
 // openSpan is an attempt or wait that has started but not ended.
 type openSpan struct {
 	From    int64   `json:"t"`
-	Started int64   `json:"b,omitempty"` // when a worker started it
-	Record  int64   `json:"r,omitempty"` // the record that published it
+	Started int64   `json:"b,omitempty"` // when a worker started the attempt
+	Record  int64   `json:"r,omitempty"` // number of the record that published the task
 	Attempt int     `json:"a,omitempty"`
-	Child   string  `json:"c,omitempty"` // the child run, if the task is one
+	Child   string  `json:"c,omitempty"` // ID of the child run, if the task starts one
 	Within  spanRef `json:"x,omitzero"`  // the parent span
 }
 
 func (t *trail) root() spanRef { return rootOf(t.run, t.Ends, t.Leg) }
 
-// currentSpan returns the span of the current visit, or the leg's root between
-// visits.
+// currentSpan returns the span of the state that the run is in, or the trace's root
+// span if the run is between states.
 func (t *trail) currentSpan() spanRef {
 	p := t.root()
 	if t.inVisit() {
@@ -106,7 +106,7 @@ func (t *trail) enter(h *events.Happening, now int64) {
 	switch {
 	case t.In > 0 && now-t.In > maxInlineWait:
 		t.startLeg(legOf(h.State, h.Visit), now)
-	case t.In == 0 && now-t.From > maxInlineWait: // waited for a concurrency key
+	case t.In == 0 && now-t.From > maxInlineWait: // the run waited a long time for a concurrency key before its first state
 		t.addLongWait("wait to begin", spanOf("begin", t.run), t.From, now)
 		t.From, t.Links, t.Next = now, append(t.Links, t.Next...), nil
 	case t.From == 0: // a user retried the run
@@ -127,7 +127,8 @@ func (t *trail) leave(h *events.Happening, now int64) {
 	}
 }
 
-// endVisitSpan ends the span of a visit, or of its part up to a long wait.
+// endVisitSpan ends the span of the current state, either because the run leaves the
+// state or because a long wait splits it.
 func (t *trail) endVisitSpan(h *events.Happening, now int64) {
 	at, own := t.At, t.currentSpan()
 	var s *trace.Span
@@ -142,7 +143,7 @@ func (t *trail) endVisitSpan(h *events.Happening, now int64) {
 		s.Events = append(s.Events, &trace.Span_Event{TimeUnixNano: nanos(n.T), Name: n.Name, Attributes: attributes(n.Words)})
 	}
 	for i, w := range at.Waits {
-		if w.Since > at.From || w.T < now { // otherwise the state's span already covers the wait
+		if w.Since > at.From || w.T < now { // add a span only if the wait is shorter than the state's own span
 			t.add(own, spanOf("wait", t.run, own, i), w.Name, w.Since, w.T, attributes(w.Words)...)
 		}
 	}
@@ -163,20 +164,21 @@ func (t *trail) addLongWait(name string, id [8]byte, from, to int64) (*trace.Spa
 	return s, own
 }
 
-// startLeg ends the current leg and starts another.
+// startLeg ends the run's current trace and starts a new one with the given leg
+// name.
 func (t *trail) startLeg(leg string, now int64) {
 	t.endLeg(nil)
 	t.Links, t.Next = append(t.Links, t.Next...), nil
 	t.Leg, t.From, t.Busy, t.Used = leg, now, now, false
 }
 
-// endLeg ends the leg's root span if it is still open. h is the run's outcome, or
-// nil if the run continues.
+// endLeg ends the current trace's root span if it is still open. h is the run's
+// outcome, or nil if the run continues.
 func (t *trail) endLeg(h *events.Happening) {
 	if t.From == 0 {
 		return
 	}
-	if !t.Used && h == nil { // consecutive waits with no work between them
+	if !t.Used && h == nil { // do not export an empty trace between two consecutive waits
 		t.From = 0
 		return
 	}
@@ -201,8 +203,8 @@ func (t *trail) finish(h *events.Happening, now int64) {
 	t.Open = nil
 }
 
-// endLegIfIdle ends the leg of a run that has been waiting too long. It returns
-// when to check again, or 0 if no check is needed.
+// endLegIfIdle ends the current trace of a run that has been waiting too long. It
+// returns when to check again, or 0 if no check is needed.
 func (t *trail) endLegIfIdle(now int64) int64 {
 	if t.From == 0 || !t.inVisit() || t.At.Worked {
 		return 0

@@ -21,7 +21,7 @@ func (t *trail) queueAttempt(h *events.Happening, now int64) {
 	if t.At != nil {
 		t.At.Worked = true
 	}
-	if _, ok := t.Open[h.State]; ok { // a deployment step, which has no event for its end
+	if _, ok := t.Open[h.State]; ok { // end the previous deployment step, which has no finish event of its own
 		t.endAttempt(events.TaskFinished, &events.Happening{State: h.State, Kind: h.Kind, Outcome: events.Succeeded}, now)
 	}
 	o := openSpan{From: now, Attempt: h.Attempt, Record: h.Record, Within: t.currentSpan()}

@@ -101,7 +101,7 @@ func parseCloudPullRequest(p forgeapi.Payload, event string) []Event {
 	case "approved", "unapproved": // "rejected" closes a pull request and is not a review
 		e.Verdict = verdicts[what]
 	}
-	e.missing.ref = e.Commit // the hash is abbreviated
+	e.missing.ref = e.Commit // Bitbucket Cloud abbreviates the hash, so it must be resolved
 	return []Event{e}
 }
 

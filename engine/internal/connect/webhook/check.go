@@ -86,7 +86,7 @@ func (s *Site) lastPing(ctx context.Context, hook string) (last delivery, err er
 // like a real push and would otherwise start runs.
 func (s *Site) testGitLab(ctx context.Context, repository string, h Hook, secret string) error {
 	trial := s.hookRequest(h.Address+"?"+CheckQuery, secret)
-	trial["push_events_branch_filter"] = "penstock-check" // so it sends nothing if it is left behind
+	trial["push_events_branch_filter"] = "penstock-check" // match no real branch, so that a leftover test webhook sends nothing
 	for _, event := range []string{"tag_push_events", "merge_requests_events", "note_events", "releases_events", "pipeline_events"} {
 		trial[event] = false
 	}
@@ -98,7 +98,7 @@ func (s *Site) testGitLab(ctx context.Context, repository string, h Hook, secret
 	defer func() {
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer cancel()
-		_ = s.remove(last, repository, id) // Install removes leftovers
+		_ = s.remove(last, repository, id) // if this fails, the next Install removes the test webhook
 	}()
 	return s.api.Do(ctx, http.MethodPost, s.hooks(repository)+"/"+id+"/test/push_events", nil, nil)
 }

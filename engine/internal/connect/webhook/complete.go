@@ -53,7 +53,7 @@ func (s *Site) findCommit(ctx context.Context, e *Event) error {
 	}
 	e.Commit = cmp.Or(c.Text("sha"), c.Text("hash"), c.Text("commit.sha"), e.Commit) // "hash" is for Bitbucket, "commit.sha" for a Gitea tag
 	e.Author = cmp.Or(e.Author, c.Text("commit.author.email"))
-	if from, err := mail.ParseAddress(c.Text("author.raw")); err == nil { // Bitbucket
+	if from, err := mail.ParseAddress(c.Text("author.raw")); err == nil { // Bitbucket sends the author as "Name <address>"
 		e.Author = cmp.Or(e.Author, from.Address)
 	}
 	return nil

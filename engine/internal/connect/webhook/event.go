@@ -51,10 +51,10 @@ type Custom struct {
 	Title      string   `json:"title,omitempty"`
 	Link       string   `json:"link,omitempty"`  // web URL of the subject
 	Paths      []string `json:"paths,omitzero"`  // changed files; nil unless all are known
-	Number     int64    `json:"number,omitzero"` // of the change or issue
+	Number     int64    `json:"number,omitzero"` // number of the merge request or issue
 	From       string   `json:"from,omitempty"`  // source branch of a change
 	Fork       *bool    `json:"fork,omitempty"`  // whether the source branch is in another repository
-	Text       string   `json:"text,omitempty"`  // of a comment
+	Text       string   `json:"text,omitempty"`  // text of a comment
 	Verdict    string   `json:"verdict,omitempty"`
 	Prerelease *bool    `json:"prerelease,omitempty"`
 }
@@ -63,7 +63,7 @@ type Custom struct {
 type Event struct {
 	Type    string
 	ID      string // set if the delivery ID cannot detect duplicates
-	Subject string // the subject within the repository
+	Subject string // identifies what the event is about within the repository, such as a commit
 	Page    string // web URL of the repository
 	At      time.Time
 	Custom
@@ -77,9 +77,9 @@ type Event struct {
 type missing struct {
 	ref      string // a tag or abbreviated hash to resolve to a commit
 	from, to string // commits to compare for changed files
-	head     int64  // the change whose head commit and branches are needed
-	change   int64  // the change whose files are needed
-	files    int    // the number of those files, if known
+	head     int64  // merge request whose head commit and branches must be fetched
+	change   int64  // merge request whose changed files must be fetched
+	files    int    // number of files that the merge request changes, if known
 }
 
 // ciRun is the CDEvents subject content of a CI pipeline run.
@@ -136,7 +136,7 @@ func (e *Event) trim() {
 	e.SHA = e.Commit
 	e.Title, _, _ = strings.Cut(strings.TrimSpace(e.Title), "\n")
 	e.Title, e.Text = render.TruncateBytes(e.Title, maxTitle), render.TruncateBytes(e.Text, maxText)
-	if !strings.Contains(e.Author, "@") { // GitLab hides some
+	if !strings.Contains(e.Author, "@") { // GitLab replaces some email addresses with a placeholder
 		e.Author = ""
 	}
 	if e.Paths == nil {
@@ -176,7 +176,7 @@ func isZeroCommit(commit string) bool { return strings.Trim(commit, "0") == "" }
 // refEvents returns the events for a ref that moved from one commit to another. e
 // supplies all fields except the type.
 func refEvents(e Event, before, after string) []Event {
-	if before == after { // a webhook test
+	if before == after { // only a webhook test reports a ref that did not move
 		return nil
 	}
 	pushed := e

@@ -63,7 +63,7 @@ func parseGitHubPush(p forgeapi.Payload, _ string) []Event {
 	for _, c := range commits {
 		e.Paths = withFiles(e.Paths, c)
 	}
-	if len(commits) >= 2048 || int(p.Int("total_commits")) > len(commits) || p.Is("forced") { // a force push also removes commits
+	if len(commits) >= 2048 || int(p.Int("total_commits")) > len(commits) || p.Is("forced") { // the file list is incomplete if commits were omitted, or removed by a force push
 		e.Paths = nil
 	}
 	if e.Paths == nil && !isZeroCommit(before) {

@@ -64,7 +64,7 @@ func parseGitLabMergeRequest(p forgeapi.Payload, _ string) []Event {
 	case "update":
 		changes := p.In("changes")
 		if c.Text("oldrev") == "" && changes["title"] == nil && changes["description"] == nil && changes["target_branch"] == nil {
-			return nil // labels, reviewers and the like
+			return nil // ignore updates that change only labels, reviewers and similar metadata
 		}
 		e.Type = ChangeUpdated
 	case "approved", "approval":
@@ -96,7 +96,7 @@ func parseGitLabComment(p forgeapi.Payload, _ string) []Event {
 	case commit != nil:
 		e.Commit, e.Title, e.Subject = commit.Text("id"), commit.Text("message"), commit.Text("id")
 	default:
-		return nil // a snippet
+		return nil // ignore comments on snippets
 	}
 	e.Type, e.Text, e.Link, e.At, e.missing = CommentCreated, c.Text("note"), c.Text("url"), parseTime(c.Text("created_at")), missing{}
 	return []Event{e}

@@ -155,7 +155,8 @@ func (s *Site) hookRequest(address, secret string) object {
 	return object{"description": "Penstock", "url": address, "active": true, "events": eventNames(cloudChanges, "repo:push", "repo:commit_status_created", "repo:commit_status_updated"), "secret": secret}
 }
 
-// Entry is a field in a provider's form for creating a webhook manually.
+// Entry is a field name and the value to enter in a provider's form when creating a
+// webhook manually.
 type Entry struct{ Field, Value string }
 
 // Form returns the fields, other than the URL and secret, for creating a webhook

@@ -20,7 +20,7 @@ import (
 // delivery is one attempt by a provider to deliver a webhook.
 type delivery struct {
 	ID     int64     `json:"id"`
-	GUID   string    `json:"guid"` // the same for redeliveries
+	GUID   string    `json:"guid"` // identifies the event; redeliveries keep the same GUID
 	At     time.Time `json:"delivered_at"`
 	Event  string    `json:"event"`
 	Status string    `json:"status"`
@@ -40,8 +40,8 @@ const maxDeliveryAge = 3 * 24 * time.Hour
 // allows five a minute. GitHub has only its general rate limit.
 const maxGitLabRedeliveries = 4
 
-// Missed requests redelivery of a webhook's failed deliveries. It remembers what
-// it has seen, so each Look reads only new deliveries.
+// Missed requests redelivery of a webhook's failed deliveries. It remembers which
+// deliveries it has seen, so each call to Look reads only new ones.
 type Missed struct {
 	site *Site
 	hook string // the webhook's API path
@@ -51,7 +51,7 @@ type Missed struct {
 
 // failure is an event that was not delivered.
 type failure struct {
-	first delivery // orders the events: retries get new IDs and times
+	first delivery // the first failed attempt; events are ordered by it because retries get new IDs and times
 	last  delivery
 	tries int
 }
@@ -76,7 +76,7 @@ func (m *Missed) Look(ctx context.Context, now time.Time) (sent, lost int, err e
 	if err != nil {
 		return 0, 0, err
 	}
-	for i := len(news) - 1; i >= 0; i-- { // the oldest first
+	for i := len(news) - 1; i >= 0; i-- { // process the deliveries from oldest to newest
 		m.recordDelivery(news[i])
 	}
 	oldestFirst := func(a, b *failure) int {
@@ -95,7 +95,7 @@ func (m *Missed) Look(ctx context.Context, now time.Time) (sent, lost int, err e
 			return sent, lost, err
 		}
 		sent++
-		f.last.At = now // until the list has the new attempt
+		f.last.At = now // use the request time until the provider lists the new attempt
 	}
 	return sent, lost, nil
 }
@@ -150,7 +150,7 @@ func readLabDelivery(item json.RawMessage, now time.Time) (delivery, error) {
 		}
 	}
 	d.GUID = cmp.Or(d.GUID, fmt.Sprint(d.ID))
-	d.Code, _ = strconv.Atoi(d.Status) // 0 is a failure
+	d.Code, _ = strconv.Atoi(d.Status) // a non-numeric status gives code 0, which counts as a failure
 	return d, err
 }
 
@@ -161,7 +161,7 @@ func (m *Missed) redeliver(ctx context.Context, id int64) error {
 	}
 	err := m.site.api.Do(ctx, http.MethodPost, path, nil, nil)
 	if _, refused := errors.AsType[*connect.Refused](err); refused {
-		return nil // for example, it is too old; continue with the other events
+		return nil // the provider rejected this redelivery, perhaps as too old; continue with the other events
 	}
 	return err
 }

@@ -61,7 +61,7 @@ func TestComplete_FetchesMissingFields(t *testing.T) {
 		kind, url string
 		missing   missing
 		answers   map[string]string
-		want      string // paths, commit, branch
+		want      string // expected paths, commit and branch
 	}{
 		"a forced push to GitHub": {connect.GitHub, "", between, map[string]string{
 			"GET repos/acme/shop/compare/a...b": `{"files":[{"filename":"new.go","previous_filename":"old.go"}]}`,

@@ -50,7 +50,8 @@ func ReadStandard(publisher string, header http.Header, body []byte) (*events.Ev
 	if seconds, err := strconv.ParseInt(header.Get("Webhook-Timestamp"), 10, 64); err == nil {
 		e.Time = time.Unix(seconds, 0).UTC()
 	}
-	// The header has the time of this attempt, and the body the time of the event.
+	// Prefer the event's time from the body, because the header has only the time of
+	// this delivery attempt.
 	if text, _ := envelope.Time.(string); !parseTime(text).IsZero() {
 		e.Time = parseTime(text).UTC()
 	}

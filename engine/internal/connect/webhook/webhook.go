@@ -25,7 +25,7 @@ import (
 
 // Delivery holds the events of one webhook request.
 type Delivery struct {
-	ID     string // the same for redeliveries
+	ID     string // identifies the request; redeliveries keep the same ID
 	Events []Event
 }
 
@@ -120,9 +120,10 @@ func digest(parts ...string) string {
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
-// Received, Refused and MissedBy name the statuses stored for a connection in
-// addition to its mirror's. See connect.Memory.
-func Received(connection string) string { return connection + "/received" } // Since is the time of the last delivery
+// Received, Refused and MissedBy return the names under which a connection's
+// received, rejected and missed deliveries are tracked, in addition to the status of
+// its mirror. See connect.Memory.
+func Received(connection string) string { return connection + "/received" } // the status's Since field is the time of the last delivery
 func Refused(connection string) string  { return connection + "/refused" }
 func MissedBy(connection string) string { return connection + "/missed" }
 

@@ -43,7 +43,7 @@ func readURL(text string) (a Address, err error) {
 	text, where, _ := strings.Cut(text, "#")
 	a.Repository = text
 	a.Branch, a.Path, _ = strings.Cut(where, ":")
-	if plain, err := url.PathUnescape(a.Path); err == nil { // otherwise % is literal
+	if plain, err := url.PathUnescape(a.Path); err == nil { // if the path is not valid percent-encoding, treat % as a literal character
 		a.Path = plain
 	}
 	if strings.ContainsFunc(text+a.Branch, func(r rune) bool { return r <= ' ' || r == 0x7f }) || strings.ContainsFunc(a.Path, unicode.IsControl) {

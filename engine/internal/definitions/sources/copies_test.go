@@ -27,7 +27,7 @@ func TestStaleCopyIsIgnoredUntilItChanges(t *testing.T) {
 	for name, tc := range map[string]struct {
 		alone bool
 		print string
-		at    int64 // when the active definitions were applied, relative to the folder's write
+		at    int64 // when the active definitions were applied, relative to when the folder was written
 		old   bool
 	}{
 		"nothing came from it before":        {old: false},
@@ -101,7 +101,7 @@ func TestDifferingCopyIsReported(t *testing.T) {
 	s := &Sources{o: Options{Store: store, Log: log}}
 	for _, step := range []struct {
 		text   string
-		counts bool // this copy is applied
+		counts bool // whether this copy becomes the active definitions
 		differ int
 	}{{"here", true, 0}, {"another", false, 1}, {"here", false, 0}} {
 		if err := os.WriteFile(filepath.Join(dir, "a.yaml"), []byte(step.text), 0o600); err != nil {

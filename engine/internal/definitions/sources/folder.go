@@ -29,7 +29,7 @@ const (
 type folder struct {
 	*parse.Folder
 	path     string
-	files    []parse.File // found by the last poll
+	files    []parse.File // files found by the last poll
 	problems []workflows.Problem
 	seen     string // fingerprint of files and problems
 	since    time.Time

@@ -35,14 +35,14 @@ func (r *Repository) gitTo(ctx context.Context, out io.Writer, stdin io.Reader, 
 	err := r.client.Run(ctx, gitclient.Command{Args: append([]string{"--git-dir=" + r.dir}, args...), Dir: filepath.Dir(r.dir),
 		Env: []string{"GIT_LITERAL_PATHSPECS=1"}, Stdin: stdin, Stdout: out})
 	if w, ok := out.(interface{ end() error }); ok && w.end() != nil {
-		return w.end() // the writer's error is what stopped git
+		return w.end() // return the writer's error, because it caused git to fail
 	}
 	return err
 }
 
 // watchSize cancels a command if the local clone grows too large.
 func (r *Repository) watchSize(ctx context.Context, stop context.CancelCauseFunc) {
-	dir, most := r.dir, r.maxSize // the next command may use a different directory
+	dir, most := r.dir, r.maxSize // copy these fields, because the next command may use a different directory
 	go func() {
 		tick := time.NewTicker(200 * time.Millisecond)
 		defer tick.Stop()
@@ -71,7 +71,7 @@ func (e *largeError) Error() string {
 func size(dir string) (sum int64) {
 	_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
-			return nil // files come and go while git works
+			return nil // ignore errors, because git creates and deletes files during the walk
 		}
 		if info, err := entry.Info(); err == nil {
 			sum += info.Size()

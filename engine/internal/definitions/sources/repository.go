@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	headTimeout  = time.Minute     // for resolving the branch
-	fetchTimeout = 5 * time.Minute // for everything else
-	maxCloneSize = 1 << 30         // size of a local clone in bytes
+	headTimeout  = time.Minute     // time limit for resolving the branch
+	fetchTimeout = 5 * time.Minute // time limit for all other git operations
+	maxCloneSize = 1 << 30         // maximum size of a local clone in bytes
 	maxPacks     = 60              // pack files in a clone before it is recreated
 )
 
@@ -26,7 +26,8 @@ const (
 // download more, for servers that do not support partial or shallow clones.
 var fetchModes = [][]string{{"--depth=300", "--filter=blob:none"}, {"--depth=300"}, {}}
 
-// deeper fetches more history, for files that recent commits did not change.
+// deeper is the git option that fetches more history, to find the origin of files
+// that recent commits did not change.
 const deeper = "--depth=5000"
 
 // fetched is the local ref that holds the branch.
@@ -52,7 +53,7 @@ type Repository struct {
 	poll      time.Duration
 	commit    string // the last commit returned
 	base      string // base path of the clone
-	dir       string // the clone
+	dir       string // directory of the local clone
 	maxSize   int64
 	client    *gitclient.Client
 	fetchMode int // index into fetchModes
@@ -100,7 +101,7 @@ func (r *Repository) check(ctx context.Context, _ bool) (*snapshot, error) {
 	}
 	err = fmt.Errorf("commit %s: %w", head[:min(12, len(head))], err)
 	_, said := errors.AsType[*gitclient.Error](err)
-	if r.failed++; !said || r.failed > 1 { // the clone may be corrupt
+	if r.failed++; !said || r.failed > 1 { // delete the clone, which may be corrupt
 		os.RemoveAll(r.dir)
 	}
 	if _, large := errors.AsType[*largeError](err); large {

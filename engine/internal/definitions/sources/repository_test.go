@@ -204,7 +204,7 @@ func TestRepository_HistoryDeeperThanFetch(t *testing.T) {
 	r := newRepo(t)
 	r.git("config", "uploadpack.allowFilter", "true")
 	one := r.commit(map[string]string{"defs/a.yaml": "1"})
-	var in strings.Builder // much faster than creating each commit separately
+	var in strings.Builder // import all commits at once, which is much faster than creating them one by one
 	for i := range 400 {
 		fmt.Fprintf(&in, "commit refs/heads/main\ncommitter Li <li@acme.example> %d +0000\ndata 1\nx\n", 1795435300+i)
 		if i == 0 {
@@ -222,7 +222,7 @@ func TestRepository_HistoryDeeperThanFetch(t *testing.T) {
 	if got := formatSnapshot(mustCheck(t, openTestRepository(t, "git+file://"+r.dir+"#main:defs"))); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	// without partial clone support, the history is not deepened
+	// Without partial clone support, no additional history is fetched.
 	r.git("config", "uploadpack.allowFilter", "false")
 	a, err := ParseAddress("git+file://" + r.dir + "#main:defs")
 	if err != nil {
@@ -358,7 +358,7 @@ func TestRepository_TooLargeIsRejectedAndNotRefetched(t *testing.T) {
 	t.Parallel()
 	r := newRepo(t)
 	noise := make([]byte, 3<<20)
-	rand.NewChaCha8([32]byte{}).Read(noise) // does not compress
+	rand.NewChaCha8([32]byte{}).Read(noise) // random data does not compress
 	r.commit(map[string]string{"a.yaml": "1", "large": string(noise)})
 	repository := openTestRepository(t, "git+file://"+r.dir)
 	repository.maxSize = 2 << 20

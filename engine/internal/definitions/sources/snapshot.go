@@ -143,8 +143,8 @@ func (r *Repository) objects(ctx context.Context, names []string, into map[strin
 	}
 	list := strings.Join(names, "\n") + "\n"
 	if r.fetchMode == 0 {
-		// Fetch in one batch what git would fetch lazily. If the server rejects that, git
-		// fetches the objects one at a time.
+		// Fetch the missing objects in one batch. If the server rejects the batch, git
+		// fetches them lazily, one at a time.
 		_, err := r.git(ctx, strings.NewReader(list), "-c", "fetch.negotiationAlgorithm=noop", "fetch", "--quiet", "--no-tags",
 			"--no-write-fetch-head", "--filter=blob:none", "--stdin", "origin")
 		if err != nil && !gitclient.Says(err, "not our ref", "unadvertised object", "not allow") {
@@ -172,7 +172,7 @@ func (r *Repository) objects(ctx context.Context, names []string, into map[strin
 	return sizes, r.cat(ctx, small, into)
 }
 
-// cat reads objects.
+// cat reads the contents of the named Git objects into the given map.
 func (r *Repository) cat(ctx context.Context, names []string, into map[string][]byte) error {
 	var out bytes.Buffer
 	list := strings.NewReader(strings.Join(names, "\n") + "\n")

@@ -41,7 +41,8 @@ type Options struct {
 	Log     *slog.Logger
 }
 
-// Sources are the sources of an engine.
+// Sources watches the folders and Git branches that an engine reads definitions
+// from.
 type Sources struct {
 	o    Options
 	list []*source
@@ -58,8 +59,8 @@ type source struct {
 
 	last         snapshot           // the latest snapshot
 	stalePrint   string             // fingerprint of a stale copy that is ignored until it changes
-	memory       definitions.Memory // what was reported; persists across restarts
-	retryCatalog string             // digest of the catalog when last had problems; retry when it changes
+	memory       definitions.Memory // what was already reported about this source; persists across restarts
+	retryCatalog string             // digest of the catalog when the snapshot last had problems; it is reapplied when the catalog changes
 	owner        string             // the installation's owner at the last apply
 	log          string             // the error that was logged last
 
@@ -250,7 +251,7 @@ func (s *Sources) syncSource(ctx context.Context, src *source, first bool) error
 	}
 	if err != nil {
 		if first && src.backend.isLocal() {
-			src.log = err.Error() // the caller of Start reports it
+			src.log = err.Error() // mark the error as logged, because the caller of Start reports it
 		}
 		s.unreachable(ctx, src, err)
 		return err
@@ -270,8 +271,8 @@ func (s *Sources) syncSource(ctx context.Context, src *source, first bool) error
 		return nil
 	}
 	if err := s.deliver(ctx, src); err != nil {
-		src.retryCatalog = "not stored" // the next sync retries
-		if ctx.Err() == nil {           // otherwise another engine takes over watching
+		src.retryCatalog = "not stored" // matches no catalog digest, so the next sync retries
+		if ctx.Err() == nil {           // after cancellation, another engine takes over watching the source
 			s.o.Log.Error("could not apply definitions", "source", src.name, "error", err)
 		}
 		return err
@@ -339,7 +340,8 @@ func (s *Sources) unreachable(ctx context.Context, src *source, err error) {
 	s.remember(ctx, src, m)
 }
 
-// remember stores what was reported and emits an event when a source recovers.
+// remember stores what was reported about a source, and emits an event when the
+// source recovers.
 func (s *Sources) remember(ctx context.Context, src *source, m definitions.Memory) {
 	before := src.memory
 	if m == before {
@@ -352,7 +354,8 @@ func (s *Sources) remember(ctx context.Context, src *source, m definitions.Memor
 		src.log = ""
 	}
 	src.memory = m
-	// Store even if ctx is canceled, or the same state would be reported again.
+	// Store the state even if ctx is canceled, or it would be reported again after a
+	// restart.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
 	if err := s.o.Store.Remember(ctx, src.name, m); err != nil {

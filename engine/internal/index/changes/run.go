@@ -29,7 +29,7 @@ type Run struct {
 	Whole   bool   // all records up to V were read
 	Over    bool   // the run has finished and has no pending work
 	Parent  string
-	Started time.Time // by the clock of its records
+	Started time.Time // when the run started, in the logical time of its records
 	Begun   bool      // a worker started a task; set only if Whole is false
 	Broken  bool      // an emergency override was used
 	Changes []*Change
@@ -41,7 +41,7 @@ type Run struct {
 	again                         *events.Again
 
 	tasks   map[string]*events.Task // the latest task for each path
-	entered map[string]entry        // by environment
+	entered map[string]entry        // the decisions made on acquiring each environment's lock
 	votes   []vote
 	tests   []testResult
 	gates   []gateResult
@@ -64,7 +64,7 @@ type Change struct {
 // entry holds the decisions made when a run acquired an environment's lock.
 type entry struct {
 	catalog  string            // digest of the active definitions
-	rules    []record.Decision // without their inputs
+	rules    []record.Decision // rule decisions, without their inputs
 	previous *record.Deployment
 }
 
@@ -72,7 +72,7 @@ type entry struct {
 type vote struct {
 	events.DecisionView
 	environments []string
-	void         bool // the approval was not given
+	void         bool // the approval ended without being granted
 }
 
 // testResult is the result of the test task at a path.
@@ -137,7 +137,7 @@ func decode(data []byte) (*record.Record, error) {
 			return rec, nil
 		}
 	}
-	return record.Decode(data) // another field is also named "state"
+	return record.Decode(data) // decode the whole record, because "state" matched some other field
 }
 
 func (r *Run) start(at time.Time, rec *record.Record) error {
@@ -380,7 +380,8 @@ func (r *Run) addVote(at time.Time, rec *record.Record, h *events.Happening) {
 	r.votes = append(r.votes, vote{DecisionView: d, environments: h.Environments})
 }
 
-// markStale marks a vote as stale because its subject has changed.
+// markStale marks a vote as stale because the content that it was cast on has
+// changed.
 func (r *Run) markStale(h *events.Happening) {
 	for i := len(r.votes) - 1; i >= 0; i-- {
 		if s := &r.votes[i]; s.By == h.By && s.Decision == h.Decision && s.State == h.State {

@@ -57,8 +57,9 @@ func (r *Run) View(i int, parents []*Run, defs Catalogs) events.Change {
 	return v
 }
 
-// describeRedeploy marks a change as a rollback or restart, and adds the approvals
-// that a restart kept. Those have no events in its own records.
+// describeRedeploy marks a change as a rollback or restart. For a restart, it also
+// adds the approvals carried over from an earlier run, which have no events in this
+// run's records.
 func describeRedeploy(st *run.State, v *events.Change) {
 	r := st.Redeploy
 	v.Rollback, v.Restart, v.Reason = r.Kind == events.KindRollback, r.Kind == events.KindRestart, r.Reason
@@ -137,7 +138,7 @@ func (r *Run) gatesBefore(before time.Time, defs Catalogs) []events.RuleView {
 // evaluated more than once, the last result is used.
 func rulesOf(list []record.Decision, catalog string, defs Catalogs) (rules []events.RuleView) {
 	cat, err := defs.ByDigest(catalog)
-	if err != nil { // the record still has the results
+	if err != nil { // without the definitions, the rule results can still be shown from the record
 		cat = &workflows.Catalog{}
 	}
 	for _, d := range list {

@@ -18,7 +18,7 @@ import (
 )
 
 // ID is a compact identifier. It is meaningful only with the IDs that issued it.
-type ID [11]byte // a tag (packed or odd), then the 80 bits or the interned number
+type ID [11]byte // a tag byte (packed or interned), followed by the 80 packed bits or the interned number
 
 const (
 	packed = iota
@@ -169,7 +169,7 @@ func (id ID) rank() uint64 {
 // adjacent.
 type Table struct {
 	of    func(row uint32) ID
-	slots []uint32 // row+1, 0 for none
+	slots []uint32 // row index plus one; 0 marks an empty slot
 	n     int
 }
 

@@ -85,7 +85,7 @@ type Source struct {
 // Flags holds the feature flags of an installation.
 type Flags struct {
 	from Source
-	in   sync.Map // *Set by the environment's original name
+	in   sync.Map // caches each environment's *Set, keyed by the environment's original name
 }
 
 // New returns Flags that read from the given source.
@@ -122,7 +122,7 @@ func Place(cat *workflows.Catalog, state func(name string) *env.Environment, fla
 		at = *s.Flag
 	}
 	if at.Run == "" {
-		at.Share = (*env.Environment)(nil).Users(cat, place) // the percentage in the definition
+		at.Share = (*env.Environment)(nil).Users(cat, place) // a nil environment yields the percentage from the flag's definition
 	}
 	return at
 }
@@ -191,7 +191,7 @@ func (s *Set) Evaluate(ctx context.Context, flag string, u User) Answer {
 // Evaluate evaluates the flag for a user.
 func (f *Flag) Evaluate(ctx context.Context, u User) Answer {
 	a := f.evaluate(ctx, u)
-	if a.Variant == nil && a.Error == "" { // a version with fewer checks accepted the definition
+	if a.Variant == nil && a.Error == "" { // the definition is invalid, but an earlier version with fewer checks accepted it
 		a.Reason, a.Error = "", General
 	}
 	return a

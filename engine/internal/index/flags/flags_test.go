@@ -106,7 +106,7 @@ func TestEvaluate(t *testing.T) {
 		user      flags.User
 		in, wants string
 	}{
-		{"", env.Flag{}, "new-checkout", newUser(""), "staging", "on true SPLIT"}, // from the definition
+		{"", env.Flag{}, "new-checkout", newUser(""), "staging", "on true SPLIT"}, // the rollout percentage comes from the definition
 		{"", env.Flag{}, "new-checkout", newUser(""), "live", flags.KeyMissing},
 		{"", env.Flag{}, "new-checkout", newUser("", "plan", "beta"), "live", "on true TARGETING_MATCH"},
 		{"", env.Flag{}, "new-checkout", newUser("", "age", int64(93)), "live", "on true TARGETING_MATCH"},
@@ -131,7 +131,8 @@ func TestEvaluate(t *testing.T) {
 	}
 }
 
-// If buckets changed, some users would lose a feature and others would gain it.
+// Bucket assignments must never change, or some users would lose a feature and
+// others would gain it.
 func TestBucket_IsStable(t *testing.T) {
 	for _, c := range []struct {
 		flag, user string
@@ -169,7 +170,7 @@ func TestEvaluate_GrowingRolloutKeepsUsers(t *testing.T) {
 			t.Errorf("%d of %d users have the flag at %d %%", n, users, share)
 		}
 	}
-	if both < users/5 || both > users*3/10 { // a quarter, because flags select users independently
+	if both < users/5 || both > users*3/10 { // expect about a quarter of the users, because flags select users independently
 		t.Errorf("%d of %d users have both flags at 50 %%", both, users)
 	}
 }
@@ -179,7 +180,7 @@ func BenchmarkEvaluate(b *testing.B) {
 	in.setFlag("theme@production", env.Flag{Run: "r", Share: 50})
 	in.setFlag("new-checkout@production", env.Flag{Run: "r", Share: 50})
 	all := in.flags()
-	for _, flag := range []string{"theme", "new-checkout"} { // the latter has rules
+	for _, flag := range []string{"theme", "new-checkout"} { // new-checkout has targeting rules, and theme does not
 		b.Run(flag, func(b *testing.B) {
 			u := newUser("ana", "plan", "free", "age", int64(40))
 			for b.Loop() {

@@ -34,7 +34,8 @@ const (
 
 var (
 	productionWords = []string{"production", "prod", "live"}
-	// nonProductionWords turn a production word in a name into something else.
+	// nonProductionWords indicate that a name such as "pre-prod" is not production, even
+	// though it contains a production word.
 	nonProductionWords = []string{"pre", "non", "not", "test", "testing", "preview", "staging", "stage", "dev", "development",
 		"qa", "uat", "sandbox", "copy", "clone", "like"}
 )
@@ -51,8 +52,9 @@ func isProductionName(name string) bool {
 	return false
 }
 
-// PlaceOf describes an environment by its labels. The whole value of its stage
-// decides whether it is production; without a stage, its name does.
+// PlaceOf describes an environment by its labels. The whole value of the stage label
+// decides whether the environment is production. Without that label, the
+// environment's name decides.
 func PlaceOf(name string, labels map[string]string) Place {
 	p := Place{Name: name, Service: labels[serviceLabel], Stage: cmp.Or(labels[stageLabel], labels[tierLabel])}
 	p.Production = slices.Contains(productionWords, strings.ToLower(p.Stage)) || p.Stage == "" && isProductionName(name)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 	"time"
-	_ "time/tzdata" // for machines without time zones
+	_ "time/tzdata" // embed the time zone database for machines that lack one
 
 	"github.com/google/go-cmp/cmp"
 
@@ -68,7 +68,7 @@ func testQuery() Query {
 // metricsSummary is a summary of the metrics.
 type metricsSummary struct {
 	Deployments, Failed, Rework int
-	Recovery                    []time.Duration // number and median
+	Recovery                    []time.Duration // number of recoveries, followed by their median duration
 }
 
 func summarizeMeasure(m events.Measure) metricsSummary {
@@ -130,7 +130,7 @@ func TestCount_DeploymentsAndFailures(t *testing.T) {
 			[]Run{deployRun("v1", 2*hour), deployRun("other", 3*hour, func(r *Run) { r.Builds[0].Repository = "mail.git" }), redeployRun("v1", 4*hour)},
 			metricsSummary{Deployments: 3}},
 	} {
-		slices.Reverse(c.runs) // their order does not matter
+		slices.Reverse(c.runs) // the order of the runs must not affect the result
 		if diff := cmp.Diff(c.want, summarizeMeasure(Count(c.runs, testQuery()).Total)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
@@ -228,7 +228,7 @@ func TestFiltersAndPermissions(t *testing.T) {
 			t.Errorf("%+v: %+v", c, out)
 		}
 	}
-	if out := Count(runs, testQuery()); out.Total.Failed != 1 { // the environment's history shows this to all users
+	if out := Count(runs, testQuery()); out.Total.Failed != 1 { // the failure counts for all users, because they can all see the environment's history
 		t.Errorf("what somebody may not read has repaired v1: %+v", out.Total)
 	}
 }

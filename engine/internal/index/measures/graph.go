@@ -50,11 +50,11 @@ type commitGraph map[string]*commitNode
 // commitNode is a commit. Times are milliseconds, and 0 if unknown.
 type commitNode struct {
 	committed  int64
-	firstBuilt int64 // when the first run that built it started
+	firstBuilt int64 // start time of the first run that built this commit
 	depth      int
 	parents    []*commitNode
-	// liveIn is the last environment in which it was found to be live. Environments
-	// are counted one after the other.
+	// liveIn is the last environment in which this commit was found to be live. One
+	// field is enough because environments are processed one at a time.
 	liveIn string
 }
 
@@ -75,7 +75,7 @@ func (g commitGraph) addBuild(b Build, started int64) {
 		if t, err := strconv.ParseInt(seconds, 10, 40); err == nil && t > 0 {
 			n.committed = t * 1000
 		}
-		if parents == "" || strings.Count(parents, ",") < len(n.parents) { // another build listed as many
+		if parents == "" || strings.Count(parents, ",") < len(n.parents) { // keep the known parents unless this build lists more of them
 			continue
 		}
 		n.parents = nil

@@ -13,9 +13,9 @@ import (
 // needed for runs of earlier releases, which did not report their deployments.
 type importer struct {
 	deployments []Deployment
-	grants      []grant        // of each deployment
+	grants      []grant        // the lock grant of each entry in deployments
 	known       map[effect]int // index into deployments
-	unsure      map[int]int64  // since when the result of a deployment is unknown, by index
+	unsure      map[int]int64  // when the result of a deployment became unknown, by index into deployments
 }
 
 // effect identifies a deployment of a run.
@@ -113,8 +113,9 @@ func (r *importer) trackUnknown(rec *record.Record, st *run.State) {
 	}
 }
 
-// result returns the deployments of the grants that have no reports, without stops.
-// A run that was active during an upgrade can have grants of both kinds.
+// result returns the reconstructed deployments, except those that only stopped the
+// application and those whose lock grant is in reported. A run that was active
+// during an upgrade can have both reported and unreported grants.
 func (r *importer) result(reported map[grant]bool) (list []Deployment) {
 	for i, d := range r.deployments {
 		if since, unsure := r.unsure[i]; unsure {

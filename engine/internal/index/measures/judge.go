@@ -15,14 +15,14 @@ const Soon = 24 * time.Hour
 type judged struct {
 	Deployment
 	run     *Run
-	names   string // of all of its artifacts
-	version string // their names and digests
-	nth     int    // how many times its run had already deployed this version there
-	rework  bool   // unplanned work to repair something
-	restart bool   // an earlier release restarted the environment by retrying the run
+	names   string // the names of all of the deployment's artifacts
+	version string // the names and digests of all of the deployment's artifacts
+	nth     int    // how many times the same run had already deployed this version to the environment
+	rework  bool   // whether the deployment was an unplanned repair
+	restart bool   // an earlier Penstock release restarted the environment by retrying the run
 
-	leads    []leadTime // of the commits that it added
-	untimed  int        // added commits without a lead time
+	leads    []leadTime // lead times of the commits that the deployment added
+	untimed  int        // number of added commits without a lead time
 	recovery int64      // milliseconds until the failed deployment was rolled back or repaired; -1 for none
 }
 
@@ -109,12 +109,12 @@ func blameRollbacks(deployments []*judged, byID map[string]*judged) {
 		if !d.Rollback {
 			continue
 		}
-		requested, replaced := byID[d.Reverts], d.predecessor(deployments[:i]) // they differ if a version went live while the rollback waited
+		requested, replaced := byID[d.Reverts], d.predecessor(deployments[:i]) // these differ if another version went live while the rollback waited
 		if replaced != nil && (replaced.version == d.version && replaced != requested || requested != nil && requested.at() > replaced.at()) {
 			replaced = nil
 		}
 		for _, reverted := range []*judged{requested, replaced} {
-			if reverted == nil || reverted.Served == 0 || reverted.Rollback && d.newest(firstLive) > reverted.newest(firstLive) { // it rolls forward
+			if reverted == nil || reverted.Served == 0 || reverted.Rollback && d.newest(firstLive) > reverted.newest(firstLive) { // reverting a rollback to a newer version is a roll forward, not a failure
 				continue
 			}
 			reverted.Failed, reverted.Restored = true, cmp.Or(reverted.Restored, d.Live)
@@ -122,8 +122,8 @@ func blameRollbacks(deployments []*judged, byID map[string]*judged) {
 	}
 }
 
-// predecessor returns the latest of some earlier deployments that was still live
-// with an artifact that d replaces, or nil.
+// predecessor returns the latest deployment in earlier that was still live with an
+// artifact that d replaces, or nil.
 func (d *judged) predecessor(earlier []*judged) *judged {
 	for _, e := range slices.Backward(earlier) {
 		for _, a := range e.artifacts() {
@@ -173,7 +173,7 @@ func judgeSequence(line []*judged) {
 				last.Restored = d.Live
 			}
 		}
-		if last == nil || d.Live > 0 || !last.broken() { // otherwise the earlier failure is still unresolved
+		if last == nil || d.Live > 0 || !last.broken() { // keep tracking an earlier failure until a deployment goes live
 			last = d
 		}
 		if !d.Failed {

@@ -99,7 +99,7 @@ func (s *sources) setLeadTimes(deployments []*judged) {
 			if d.Rollback {
 				continue
 			}
-			if !deployedBefore { // the earlier history did not wait for this deployment
+			if !deployedBefore { // the first deployment counts only its own commit, not the whole earlier history
 				added = added[:1]
 			}
 			counted := d.addLeadTimes(added)

@@ -22,7 +22,7 @@ type Run struct {
 	Workflow    string       `json:"wf"`
 	Parent      string       `json:"up,omitempty"`
 	Started     int64        `json:"t0"`
-	Hotfix      bool         `json:"fix,omitempty"` // by the label of its workflow
+	Hotfix      bool         `json:"fix,omitempty"` // whether the run's workflow is labeled as a hotfix
 	Builds      []Build      `json:"b,omitempty"`
 	Deployments []Deployment `json:"d,omitempty"`
 	Spent       []Spent      `json:"s,omitempty"`
@@ -35,7 +35,7 @@ type Build struct {
 	Artifact   string `json:"a,omitempty"`
 	At         int64  `json:"t,omitempty"` // commit time; 0 if unknown
 	Depth      int    `json:"n,omitempty"` // see events.CommitAncestry.Depth
-	Graph      string `json:"g,omitempty"` // its newest commits; see encodeGraph
+	Graph      string `json:"g,omitempty"` // the newest commits in the build's ancestry; see encodeGraph
 }
 
 // Deployment is one attempt to put a version into an environment. Artifact,
@@ -45,20 +45,20 @@ type Deployment struct {
 	Artifact    string `json:"a,omitempty"`
 	Repository  string `json:"r,omitempty"`
 	Commit      string `json:"c,omitempty"`
-	Began       int64  `json:"b,omitempty"`     // when a worker started
-	Served      int64  `json:"s,omitempty"`     // when it received traffic, or may have; 0 if it changed nothing
-	Live        int64  `json:"l,omitempty"`     // when it completed; 0 if it never did
-	Failed      bool   `json:"f,omitempty"`     // its run rolled it back, or its result was unknown
-	Restored    int64  `json:"z,omitempty"`     // when it was rolled back or a user unlocked the environment
+	Began       int64  `json:"b,omitempty"`     // when a worker started the deployment
+	Served      int64  `json:"s,omitempty"`     // when the version received traffic, or may have; 0 if the deployment changed nothing
+	Live        int64  `json:"l,omitempty"`     // when the deployment completed; 0 if it never did
+	Failed      bool   `json:"f,omitempty"`     // the run rolled the deployment back, or its result was unknown
+	Restored    int64  `json:"z,omitempty"`     // when the deployment was rolled back or a user unlocked the environment
 	Glass       bool   `json:"glass,omitempty"` // an emergency override bypassed the environment's rules
 
-	// The remaining fields are empty for deployments of earlier releases.
+	// The remaining fields are empty for deployments made by earlier Penstock releases.
 
 	ID       string     `json:"id,omitempty"`
-	Name     string     `json:"n,omitempty"` // of the first artifact
+	Name     string     `json:"n,omitempty"` // name of the first artifact
 	Others   []Artifact `json:"o,omitempty"` // the other named artifacts
 	Rollback bool       `json:"rb,omitempty"`
-	Reverts  string     `json:"rv,omitempty"` // of a rollback: ID of the deployment that it was requested for
+	Reverts  string     `json:"rv,omitempty"` // for a rollback, the ID of the deployment that it was requested to revert
 	Order    string     `json:"or,omitempty"` // see record.DeploymentEntry.Order
 }
 
@@ -87,7 +87,7 @@ func (d *Deployment) setArtifacts(list []Artifact) {
 type Spent struct {
 	State       string `json:"s"`
 	Environment string `json:"e,omitempty"`
-	What        string `json:"w"` // as returned by run.State.Spends
+	What        string `json:"w"` // what the time was spent on, as returned by run.State.Spends
 	Ms          int64  `json:"ms"`
 }
 

@@ -43,8 +43,9 @@ type runDriver struct {
 	state   *run.State
 	stored  [][]byte
 	elapsed time.Duration
-	tasks   map[string]string // the newest id by path
-	// versions comes with each grant. Without it, as in earlier releases, the run sends no reports.
+	tasks   map[string]string // ID of the newest task, by path
+	// versions is sent to the run with each lock grant. If it is nil, the run reports no
+	// deployments, as in earlier releases.
 	versions *record.Versions
 }
 
@@ -134,11 +135,11 @@ func shopDeployment(d Deployment) []Deployment {
 
 func TestRead_DeploymentsAndTimeSpent(t *testing.T) {
 	t.Parallel()
-	c := newRunDriver(t)       // minute 0
-	c.finishBuild()            // 1 and 2
-	c.grantEnvironment(1, nil) // 3
+	c := newRunDriver(t)       // the run starts at minute 0
+	c.finishBuild()            // the build takes minutes 1 and 2
+	c.grantEnvironment(1, nil) // the lock is granted at minute 3
 	c.finishTask("production", deployResult("sha256:1"))
-	c.finishTask("production", deployResult("sha256:1")) // up to 7
+	c.finishTask("production", deployResult("sha256:1")) // the deployment finishes at minute 7
 	got := c.readRun()
 	want := Run{ID: "r", V: 8, Workflow: "w", Started: minute(0), Hotfix: true,
 		Builds:      []Build{{Repository: "shop.git", Commit: "c1", Artifact: "sha256:1", At: baseTime.Add(-2 * time.Hour).UnixMilli()}},
@@ -160,17 +161,17 @@ func TestRead_DeploymentOutcomes(t *testing.T) {
 	}{
 		"it failed before it got traffic": {func(c *runDriver) { c.finishTask("production", failed) }, Deployment{}},
 		"failed with partial traffic and rolled back": {func(c *runDriver) {
-			c.finishTask("production", deployResult("sha256:1")) // 4 and 5
+			c.finishTask("production", deployResult("sha256:1")) // starts at minute 4 and finishes at minute 5
 			c.finishTask("production", failed)
-			c.finishTask("undo.production", deployResult("")) // 8 and 9
+			c.finishTask("undo.production", deployResult("")) // starts at minute 8 and finishes at minute 9
 		}, Deployment{Served: minute(5), Failed: true, Restored: minute(9)}},
 		"live, then rolled back by a later state": {func(c *runDriver) {
 			c.finishTask("production", deployResult("sha256:1"))
-			c.finishTask("production", deployResult("sha256:1")) // up to 7
+			c.finishTask("production", deployResult("sha256:1")) // the deployment finishes at minute 7
 			c.applyInput(record.Input{Kind: record.InSignal, Signal: &record.Signal{Cause: events.Cause{ID: "1", Type: "com.acme.alert"},
 				Event: json.RawMessage(`{"specversion":"1.0","id":"1","source":"s","type":"com.acme.alert"}`)}})
 			c.grantEnvironment(2, &record.Deployment{Run: "r", Artifact: "sha256:1", Grant: 1})
-			c.finishTask("undo.production", deployResult("")) // 10 and 11
+			c.finishTask("undo.production", deployResult("")) // starts at minute 10 and finishes at minute 11
 		}, Deployment{Served: minute(5), Live: minute(7), Failed: true, Restored: minute(11)}},
 		"inconclusive": {func(c *runDriver) { c.finishTask("production", lost) }, Deployment{Served: minute(5), Failed: true}},
 		"inconclusive until a user unlocked the environment": {func(c *runDriver) {
@@ -200,7 +201,7 @@ func TestRead_FailedAfterServingTraffic(t *testing.T) {
 	c.finishBuild()
 	c.grantEnvironment(1, nil)
 	c.finishTask("production", events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "crashed", Message: "it crashed"},
-		Facts: map[string]any{"undone": true, events.FactServed: true}}) // minutes 4 and 5
+		Facts: map[string]any{"undone": true, events.FactServed: true}}) // starts at minute 4 and fails at minute 5
 	if diff := cmp.Diff(shopDeployment(Deployment{Served: minute(4), Failed: true, Restored: minute(5)}), c.readRun().Deployments); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}

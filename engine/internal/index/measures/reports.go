@@ -13,7 +13,7 @@ import (
 // deployment history is made from the same reports.
 type reports struct {
 	deployments []reported
-	grants      map[grant]bool  // that have reports
+	grants      map[grant]bool  // the lock grants for which the run reported deployments
 	seen        map[string]bool // input IDs; a report stays in the outbox until it is answered
 }
 
@@ -83,7 +83,7 @@ func (r *reports) result() (list []Deployment) {
 		}
 		d.setArtifacts(artifacts)
 		switch ended := e.Status == events.DeploymentFailed || e.Status == events.DeploymentRolledBack; {
-		case e.Unknown: // it may have served traffic
+		case e.Unknown: // a deployment with an unknown result may have served traffic
 			d.Served, d.Failed, d.Restored = cmp.Or(d.Served, e.EndedAt), true, e.unlockedAt
 		case ended && d.Served > 0:
 			d.Failed, d.Restored = true, e.EndedAt

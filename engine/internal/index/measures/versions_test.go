@@ -85,7 +85,7 @@ func builtAt(n, reported int) func(*Run) {
 
 func TestLeadTime_OnceForEachAddedCommit(t *testing.T) {
 	t.Parallel()
-	first := deployRun("v3", 4*hour, builtAt(3, 3)) // its ancestors do not count
+	first := deployRun("v3", 4*hour, builtAt(3, 3)) // ancestors of the first deployed commit get no lead time
 	for name, c := range map[string]struct {
 		runs    []Run
 		hours   []int64

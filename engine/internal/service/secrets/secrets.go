@@ -119,7 +119,7 @@ func (s *Store) getDecrypted(ctx context.Context, key string) (value []byte, fou
 	return value, true, nil
 }
 
-// Put stores the value of a mask until the run has finished.
+// Put stores the secret value that a mask stands for, until the run has finished.
 func (s *Store) Put(ctx context.Context, id, mask, value string) error {
 	if err := s.putEncrypted(ctx, runValueKey(id, mask), []byte(value)); err != nil {
 		return fmt.Errorf("store a secret input of run %s: %w", id, err)

@@ -66,7 +66,7 @@ func TestDirectGet_ForgesMessageOnOtherUsersSubject(t *testing.T) {
 	if m := waitForLastMessage(t, s, "IN", "in.approve.bob.run1"); string(m.Data) != forged || len(m.Header) > 0 {
 		t.Errorf("on bob's subject: %q with the header %q", m.Data, m.Header)
 	}
-	// Control: mallory cannot publish there directly.
+	// As a control, check that mallory cannot publish on bob's subject directly.
 	requireNoError(t, mallory.Publish("in.approve.bob.control", []byte(forged)))
 	requireNoError(t, mallory.Flush())
 	if n := countMessages(t, in, "in.approve.bob.control"); n != 0 {
@@ -74,7 +74,8 @@ func TestDirectGet_ForgesMessageOnOtherUsersSubject(t *testing.T) {
 	}
 }
 
-// T1b. A publish acknowledgment can be redirected in the same way.
+// T1b. A client can use its reply subject to make the server store a publish
+// acknowledgment on another user's subject.
 func TestPubAck_IsStoredOnOtherUsersSubject(t *testing.T) {
 	s, _ := startSingleAccountServer(t, jetstream.StreamConfig{Name: "IN", Subjects: []string{"in.>"}})
 	requireNoError(t, connectAs(t, s, "mallory").PublishRequest("in.evt.mallory.1", "in.approve.bob.run2", []byte("x")))
@@ -142,8 +143,8 @@ func TestDuplicateID_SuppressesOtherUsersMessage(t *testing.T) {
 	}
 }
 
-// T2 and T3 against the shipped configuration: no stream accepts schedules or
-// rollups from its publishers.
+// The shipped configuration is immune to T2 and T3, because no stream accepts
+// schedules or rollups from its publishers.
 func TestShippedStreams_RejectSchedulesAndRollups(t *testing.T) {
 	t.Parallel()
 	b, err := broker.Start(t.Context(), broker.Options{Dir: t.TempDir(), Listen: broker.ListenNot})
@@ -269,7 +270,8 @@ func TestAPI_UnreachableOnOtherUsersSubject(t *testing.T) {
 		t.Fatalf("a request arrives on %s", m.Subject)
 	}
 	requireNoError(t, m.Respond(m.Data))
-	// The marker is sent after the response, so it must arrive last.
+	// Send a marker request after the engine's response. If the marker is the next
+	// request to arrive, the response did not reach the API.
 	requireNoError(t, engine.Flush())
 	requireNoError(t, alice.Publish("penstock.api.alice.marker", nil))
 	if m, _ := nextRequest(t, sub); m.Subject != "penstock.api.alice.marker" {
@@ -277,7 +279,8 @@ func TestAPI_UnreachableOnOtherUsersSubject(t *testing.T) {
 	}
 }
 
-// An account without JetStream has no privileged responder to abuse in this way.
+// An account without JetStream has no privileged responder that a client could trick
+// into publishing on another user's subject.
 func TestAccountWithoutJetStream_HasNoConfusedDeputy(t *testing.T) {
 	s, _, _ := startMultiAccountServer(t, ", share: true")
 	reply, err := connectAs(t, s, "carol").Request("$JS.API.INFO", nil, testTimeout)

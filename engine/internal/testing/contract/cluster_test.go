@@ -113,7 +113,7 @@ func TestCluster_AcceptsOneCommitPerFenceAtATime(t *testing.T) {
 	if codes[0] == 0 || codes[codeStillInFlight] == 0 || codes[0]+codes[codeStillInFlight] != n {
 		t.Errorf("pipelined under one fence: %v, want some stored and the others refused with %d", codes, codeStillInFlight)
 	}
-	waitForMessageCount(t, s, codes[0], "log.7.>") // exactly the acknowledged messages
+	waitForMessageCount(t, s, codes[0], "log.7.>") // the stream must hold exactly the acknowledged messages
 	for i := range 20 {
 		a := retryWhileInFlight(func() pubAck {
 			return publishBatch(t, nc, fmt.Sprint("one-", i), fencedMessage("log.7.batch.1", 7, fence), fencedMessage("log.7.batch.2", 7, fence))

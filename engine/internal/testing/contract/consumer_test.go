@@ -11,8 +11,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// T6. A confirmed acknowledgment is not a fence: it also succeeds for a worker whose
-// task was redelivered to another.
+// T6. A confirmed acknowledgment does not prove that a worker still holds a task: it
+// succeeds even after the task was redelivered to another worker.
 func TestDoubleAck_IsNotAFence(t *testing.T) {
 	t.Parallel()
 	_, js, s := startLogServer(t)

@@ -176,7 +176,7 @@ func publishAndPrintAcks(dir string, sync bool) error {
 		return err
 	}
 	for i := range publishCount {
-		if i%2 == 1 { // in a batch of two
+		if i%2 == 1 { // send every other message as part of a two-message batch
 			if err := nc.PublishMsg(newMessage("log.a", fmt.Sprintf("<first-%d>", i), "Nats-Batch-Id", fmt.Sprint(i), "Nats-Batch-Sequence", "1")); err != nil {
 				return err
 			}

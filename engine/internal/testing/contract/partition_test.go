@@ -162,8 +162,8 @@ func (a *proxiedCluster) isLeader(i int) bool {
 	return a.servers[i].JetStreamIsStreamLeader("$G", "LOG")
 }
 
-// waitForLeader returns the server that leads LOG, ignoring except, which may still
-// believe that it does.
+// waitForLeader returns the index of the server that leads LOG. It ignores the
+// server except, a former leader that may still consider itself the leader.
 func (a *proxiedCluster) waitForLeader(except int) (leader int) {
 	a.t.Helper()
 	eventually(a.t, "LOG has a leader", func() error {

@@ -43,8 +43,8 @@ func TestMain(m *testing.M) {
 		os.Exit(0)
 	}
 	flag.Parse()
-	if n := flag.Lookup("test.parallel"); n.Value.String() == n.DefValue { // cluster tests mostly wait
-		_ = n.Value.Set(strconv.Itoa(4 * runtime.GOMAXPROCS(0))) // a number is always valid
+	if n := flag.Lookup("test.parallel"); n.Value.String() == n.DefValue { // raise the default parallelism, because cluster tests spend most of their time waiting
+		_ = n.Value.Set(strconv.Itoa(4 * runtime.GOMAXPROCS(0))) // setting the flag to an integer cannot fail
 	}
 	os.Exit(m.Run())
 }
@@ -62,7 +62,7 @@ func startChild(t *testing.T, role, dir string, wrapper ...string) (lines *bufio
 	out, err := cmd.StdoutPipe()
 	requireNoError(t, err)
 	requireNoError(t, cmd.Start())
-	t.Cleanup(func() { _ = cmd.Process.Kill() }) // it may have exited already
+	t.Cleanup(func() { _ = cmd.Process.Kill() }) // ignore the error: the child may have exited already
 	return bufio.NewScanner(out), func() { _ = cmd.Wait() }
 }
 

@@ -253,7 +253,7 @@ func fingerprint(msgs []*message) string {
 	return fmt.Sprintf("%s +%d %x", msgs[0].subject, len(msgs)-1, h.Sum64())
 }
 
-// submit hands a publish request to the Net.
+// submit passes a publish request to the simulated network.
 func (c *Client) submit(verb, reply string, msgs []*message, sent []time.Time) {
 	s := c.server
 	s.mu.Lock()
@@ -313,7 +313,7 @@ func (s *Server) handlePublish(verb string, msgs []*message, sent []time.Time, f
 	if a.uncommitted {
 		return nil
 	}
-	data, _ := json.Marshal(a) // it always encodes
+	data, _ := json.Marshal(a) // a pubAck always encodes
 	return &nats.Msg{Data: data}
 }
 

@@ -493,7 +493,7 @@ func scriptAbandonedBatch(w *testServer) {
 		}
 	}
 	w.recordStreamState(s)
-	time.Sleep(2 * batchTimeout) // the server's real batch timeout is under test
+	time.Sleep(2 * batchTimeout) // a real sleep is needed, because the server's batch timeout is under test
 	w.sendAll("too late ", newMsg("a.x", "3", append(head(3), "Nats-Batch-Commit", "1")...))
 	w.recordStreamState(s)
 	w.send(newMsg("a.x", "4"))
@@ -683,7 +683,7 @@ func (w *testServer) createTaskQueue(cfg jetstream.ConsumerConfig, n int) (jetst
 func scriptAcks(w *testServer) {
 	_, c := w.createTaskQueue(jetstream.ConsumerConfig{AckWait: time.Minute, MaxAckPending: 3}, 5)
 	msgs := w.fetch(c, 3)
-	w.fetchNoWait(c) // MaxAckPending is reached
+	w.fetchNoWait(c) // nothing is delivered, because MaxAckPending has been reached
 	w.recordConsumerState(c)
 	w.recordf("ack: %v", msgs[1].DoubleAck(w.t.Context()))
 	w.recordConsumerState(c) // the ack floor stays below the first message

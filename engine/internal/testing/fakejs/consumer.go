@@ -97,7 +97,7 @@ func (c *consumer) peek() *message {
 		if m := c.stream.messageAt(c.redeliveryQueue[0]); m != nil && c.pending[m.seq] != nil {
 			return m
 		}
-		delete(c.pending, c.redeliveryQueue[0]) // removed or acknowledged in the meantime
+		delete(c.pending, c.redeliveryQueue[0]) // the message was removed or acknowledged after it was queued
 		c.redeliveryQueue = c.redeliveryQueue[1:]
 	}
 	if limit := c.cfg.MaxAckPending; c.requiresAck() && len(c.pending) >= cmp.Or(limit, 1000) {
@@ -161,7 +161,7 @@ func (s *Server) handleAck(c *consumer, seq uint64, redeliver bool, delay time.D
 	p := c.pending[seq]
 	switch {
 	case p == nil:
-		return // already acknowledged, possibly by another client
+		return // the message is already acknowledged, possibly by another client
 	case redeliver && delay == 0:
 		c.queueRedelivery(seq)
 	case redeliver:

@@ -51,9 +51,9 @@ const (
 type Event struct {
 	Client string
 	Kind   Kind
-	Stream string   // the stream that it concerns
+	Stream string   // name of the stream that the event concerns
 	Verb   string   // the operation: publish, batch, fetch, last, …
-	What   string   // details; identical operations have identical strings
+	What   string   // description of the operation; identical operations have identical descriptions
 	Writes []Stored // for a request, the messages to store
 	Again  bool     // a rejected request that also reaches another server (see Fate.Yet)
 

@@ -137,8 +137,9 @@ func (s *Server) CutOff(name string) {
 	}
 }
 
-// Rejoin ends CutOff and returns the number of uncommitted messages. They are stored
-// now, or discarded if lost is true, as when another server has become the leader.
+// Rejoin reconnects a leader that CutOff isolated, and returns the number of its
+// uncommitted messages. Those messages are stored now or, if lost is true, discarded
+// as if another server had become the leader.
 func (s *Server) Rejoin(name string, lost bool) int {
 	s.mu.Lock()
 	defer s.unlockAndFlush()
@@ -158,8 +159,9 @@ func (s *Server) Rejoin(name string, lost bool) int {
 }
 
 // Restart simulates a server restart. It drops in-memory consumers and the IDs of
-// messages that are no longer stored. Each durable consumer loses its last rollback
-// acknowledgments. All clients are disconnected until the caller calls Reconnect.
+// messages that are no longer stored. rollback is the number of recent
+// acknowledgments that each durable consumer loses. All clients are disconnected
+// until the caller calls Reconnect.
 func (s *Server) Restart(rollback int) {
 	for _, c := range s.openClients() {
 		c.Disconnect()
@@ -287,7 +289,7 @@ func (s *Server) Consumers(name string) []string {
 	return slices.Sorted(maps.Keys(st.consumers))
 }
 
-// Thaw ends Freeze without a Restart.
+// Thaw makes frozen streams respond again without restarting the server.
 func (s *Server) Thaw() {
 	s.mu.Lock()
 	defer s.unlockAndFlush()

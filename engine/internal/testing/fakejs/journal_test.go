@@ -344,7 +344,7 @@ func TestCheckpoint_RecoversAfterLostTail(t *testing.T) {
 		}
 	}
 	s.LoseTail(events.StreamCkpt, 2)
-	_ = store(first, "3") // may be rejected once
+	_ = store(first, "3") // the first write after the loss may be rejected
 	if err := store(first, "4"); err != nil {
 		t.Fatalf("after the loss: %v", err)
 	}

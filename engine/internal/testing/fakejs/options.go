@@ -109,12 +109,12 @@ func setPublishHeaders(h nats.Header, opts []jetstream.PublishOpt) error {
 type watchConfig struct{ updatesOnly, history bool }
 
 func parseWatchOptions(opts []jetstream.WatchOpt) watchConfig {
-	o, _ := applyOptions(toAnySlice(opts)...) // they fail only on values that a bucket does not use
+	o, _ := applyOptions(toAnySlice(opts)...) // watch options fail only on values that Penstock does not use
 	return watchConfig{updatesOnly: readField[bool](o, "updatesOnly"), history: readField[bool](o, "includeHistory")}
 }
 
 // deleteRevision returns the revision that a delete expects, or 0.
 func deleteRevision(opts []jetstream.KVDeleteOpt) uint64 {
-	o, _ := applyOptions(toAnySlice(opts)...) // see parseWatchOptions
+	o, _ := applyOptions(toAnySlice(opts)...) // delete options fail only on values that Penstock does not use
 	return readField[uint64](o, "revision")
 }

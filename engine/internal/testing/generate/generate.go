@@ -209,8 +209,9 @@ func (g *generator) deployYAML(i int) string {
 	return what
 }
 
-// releaseYAML returns a flag rollout. To avoid the same deadlock report, all of them
-// use one flag in one environment, and a workflow that has one does not deploy.
+// releaseYAML returns a flag rollout. To keep validation from reporting a possible
+// deadlock, all rollouts use one flag in one environment, and a workflow with a flag
+// rollout has no deployments.
 func (g *generator) releaseYAML() string {
 	return "release: {flag: f, environment: e1" + g.pick("", ", steps: [{weight: 0}, {pause: 1m}, {weight: 30}, {weight: 100}]", ", steps: [{weight: 100}]",
 		", steps: [{weight: 10}, {approval: {quorum: [{role: manager, count: 1}], expires: 1h}}, {weight: 100}]",
@@ -375,7 +376,7 @@ func (g *generator) transitionsYAML(i int, outcomes []string) string {
 		return b.String()
 	}
 	fmt.Fprintf(&b, "next: %s\n", g.nextState(i))
-	left := 0 // outcomes left for onFail
+	left := 0 // counts the outcomes without their own transition, which onFail can handle
 	for _, o := range outcomes[1:] {
 		key := map[string]string{"rejected": "onReject", "expired": "onExpire", "timedOut": "onTimeout", "inconclusive": "onInconclusive"}[o]
 		if key != "" && g.oneIn(3) {

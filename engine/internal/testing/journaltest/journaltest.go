@@ -344,7 +344,7 @@ func testFailedAppendBlocksQueuedRecords(t *testing.T, h Harness) {
 	// Block the committer in this callback until all records are queued.
 	j.Append(1, runSubject(1, "gate"), []byte("x"), func(uint64, error) { <-hold })
 	j.Append(1, s, []byte(big), func(_ uint64, err error) {
-		// This record is appended after the failure.
+		// Append another record from the callback that reports the failure.
 		j.Append(1, s, []byte("again"), func(seq uint64, err error) { again <- appendResult{seq, err} })
 	})
 	for i := range 40 {
@@ -360,7 +360,7 @@ func testFailedAppendBlocksQueuedRecords(t *testing.T, h Harness) {
 	stored := 0
 	for _, o := range outcomes {
 		if got := o(t); got.err == nil {
-			stored++ // appended after the failure was reported
+			stored++ // a record succeeds only if it was appended after the failure was reported
 		} else if stored > 0 {
 			t.Fatalf("a record failed behind one that was stored: %v", got.err)
 		}
@@ -557,7 +557,7 @@ func testSelectFiltersBySubject(t *testing.T, h Harness) {
 		got = append(got, string(e.Data))
 		return nil
 	})
-	// two owner records come first, so record 7 has sequence 10
+	// Two owner records precede the data records, so record 7 has sequence 10.
 	want := []string{"7", "9", "11", "13", "15", "17", "19", "21", "23", "25", "27", "29"}
 	if diff := cmp.Diff(want, got); diff != "" || err != nil {
 		t.Errorf("%v %s", err, diff)

@@ -8,7 +8,7 @@ import (
 
 // analysis evaluates a deployment's metrics, during one step or across all steps.
 type analysis struct {
-	startedAt, endsAt int64 // endsAt is 0 if it lasts for the whole deployment
+	startedAt, endsAt int64 // endsAt is 0 if the analysis lasts for the whole deployment
 	metrics           []*metricState
 }
 
@@ -173,7 +173,7 @@ func (w *stateVisit) evaluateAnalysis(j *job) {
 			j.deadline = a.endsAt
 		}
 	case w.hasRunningSample(a):
-		j.deadline = 0 // the running sample decides
+		j.deadline = 0 // no timer is needed: the running sample's result ends the analysis
 	case open:
 		w.stopSamples(j)
 		w.endJob(j, "inconclusive", "analysis_inconclusive")

@@ -108,8 +108,8 @@ func (w *stateVisit) votesForExpr(approved bool) []any {
 	return list
 }
 
-// canFillSeats reports whether each seat can go to a different user, by exhaustive
-// search.
+// canFillSeats reports whether every role that the quorum requires can be assigned
+// to a different user. It uses exhaustive search.
 func canFillSeats(seats []string, people map[string][]string) bool {
 	if len(seats) == 0 {
 		return true

@@ -105,7 +105,7 @@ func (w *stateVisit) handleAttemptInput(j *job, in Input) {
 		}
 		w.recordEffectStarted(j)
 	case in.Kind == "finish" && (j.status == statusRunning || j.status == statusStopping) && j.worker == in.By && j.runsOnce && in.workerInterrupted() && !in.Undone:
-		w.handleLostAttempt(j) // interrupted midway, and it must not run twice
+		w.handleLostAttempt(j) // a run-once task was interrupted, so its result is unknown
 	case in.Kind == "finish" && j.status == statusQueued && j.startsWithoutGrant(), in.Kind == "finish" && (j.status == statusRunning || j.status == statusStopping) && j.worker == in.By:
 		w.finishAttempt(j, in)
 	case in.Kind == "lost" && (j.status == statusRunning || j.status == statusStopping):
@@ -129,7 +129,7 @@ func (j *job) startsWithoutGrant() bool {
 func (w *stateVisit) handleLostAttempt(j *job) {
 	in := Input{Outcome: "failed", Code: "worker_lost"}
 	switch {
-	case j.isDeployment && j.status == statusRunning && j.statusChecks < 5: // another worker may be able to check its status
+	case j.isDeployment && j.status == statusRunning && j.statusChecks < 5: // ask another worker to check the deployment's status
 		j.statusChecks++
 		w.publish(j)
 		return
@@ -280,7 +280,7 @@ func (w *stateVisit) stopJob(j *job) {
 // endUnclaimedJob ends a job whose current attempt no worker holds.
 func (w *stateVisit) endUnclaimedJob(j *job, outcome, code string) {
 	switch {
-	case j.statusChecks > 0: // the lost attempt's outcome stays unknown
+	case j.statusChecks > 0: // the status check never ran, so the lost attempt's outcome stays unknown
 		w.finishAttempt(j, Input{Outcome: "inconclusive", Code: "worker_lost"})
 	case len(j.steps) > 0 && outcome != "cancelled" && w.handleStepResult(j, Input{Outcome: outcome, Code: code}, false):
 	default:

@@ -50,9 +50,10 @@ type Story struct {
 	Next    int64    // the earliest deadline, or 0 if there is none
 }
 
-// Tell replays inputs on a run of w that the user by started at time start, and
-// returns the result. backoff returns the retry time of a failed attempt, which the
-// specification leaves random. Attempts are numbered as in Input.Task.
+// Tell replays inputs on a run of the workflow w and returns the run's history and
+// status. by is the user who started the run, and start is the start time. backoff
+// returns the retry time of a failed attempt, which the specification leaves random.
+// Attempts are numbered as in Input.Task.
 func Tell(w *workflows.Workflow, c *workflows.Catalog, by string, start int64, inputs []Input, backoff func(attempt int) int64) (s *Story) {
 	t := &interpreter{workflow: w, catalog: c, startedBy: by, startedAt: start, now: start, inputs: inputs, backoff: backoff, visits: map[string]int{}, stateOutputs: map[string]any{}, story: &Story{}}
 	defer func() {
@@ -220,7 +221,7 @@ func (t *interpreter) runState(st *workflows.State) (outcome, to string) {
 			if ok {
 				return outcome, to
 			}
-			w.held, w.transitionError = true, true // held until an event or a cancellation arrives
+			w.held, w.transitionError = true, true // hold the run until an event or a cancellation arrives
 			t.setVisitOutcome(outcome)
 		}
 		in := t.nextInput()
@@ -264,7 +265,7 @@ func (t *interpreter) handleCancel(w *stateVisit) string {
 	t.canceling, t.paused = true, false
 	w.stop()
 	for !w.allJobsDone() {
-		w.handleInput(t.nextInput()) // a second cancellation is rejected here
+		w.handleInput(t.nextInput()) // while jobs are stopping, a second cancellation is rejected
 	}
 	to := t.workflow.Spec.OnCancel
 	if t.cancelCount > 1 {

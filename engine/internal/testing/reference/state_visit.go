@@ -159,7 +159,7 @@ func (w *stateVisit) checkFinished() (outcome, code string, over bool) {
 	case "task", "deploy", "release":
 		w.applyStepApproval()
 		j := w.jobs[0]
-		return j.outcome, j.code, j.status == statusDone && !w.eventError && !w.interp.paused // votes count while paused, but the run continues only later
+		return j.outcome, j.code, j.status == statusDone && !w.eventError && !w.interp.paused // votes count during a pause, but the state ends only after the run is resumed
 	case "parallel":
 		return w.joinBranches()
 	case "forEach":

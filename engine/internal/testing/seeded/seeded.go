@@ -7,7 +7,7 @@ import (
 	"flag"
 	"os"
 
-	_ "pgregory.net/rapid" // registers the flag
+	_ "pgregory.net/rapid" // registers the -rapid.seed flag
 )
 
 func init() {

@@ -145,7 +145,7 @@ func (wk *worker) handleTask(m jetstream.Msg) {
 	wk.inProgress[task.ID] = true
 	wk.mu.Unlock()
 	if duplicate {
-		return // already running; it is acknowledged when it ends or on a later redelivery
+		return // the task is already running; its message is acknowledged when it ends or on a later redelivery
 	}
 	defer func() {
 		wk.mu.Lock()
@@ -173,7 +173,7 @@ func (wk *worker) handleTask(m jetstream.Msg) {
 	if !silent {
 		_, err := wk.sendAttemptInput(record.InAttemptFinish, &task, &result)
 		if err == nil && task.AtOnce {
-			_ = m.Ack() // best effort; it may already have been acknowledged at the start
+			_ = m.Ack() // best effort; the message may have been acknowledged when the task started
 		}
 	}
 	cancel()

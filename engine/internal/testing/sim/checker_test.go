@@ -30,7 +30,7 @@ type logEntry struct {
 	hash        string
 	data        []byte
 	state       any
-	observedAt  time.Time // it was stored no later than this
+	observedAt  time.Time // the entry was stored no later than this time
 }
 
 func (e *logEntry) String() string {
@@ -81,20 +81,20 @@ type observedState struct {
 	owners             map[int]*logEntry          // last owner record by partition
 	histories          map[[2]string][]*logEntry  // records by aggregate
 	applyCounts        map[string]int             // number of times each input was applied
-	grantedWorkers     map[string]map[string]bool // by task, according to the records
+	grantedWorkers     map[string]map[string]bool // by task ID: the workers that the records show were granted the task
 	timerFireCounts    map[string]int
-	grants             map[string]map[int64]string // run by environment and grant
+	grants             map[string]map[int64]string // run ID by environment and lock grant number
 	issuedTasks        map[string]*events.Task     // by ID
 	uncheckedResponses []commandResponse
-	requestedRuns      map[string]bool            // true once the start is acknowledged
-	ackedEvents        map[string]bool            // by the ID of the event's record
+	requestedRuns      map[string]bool            // by run ID: whether the start request was acknowledged
+	ackedEvents        map[string]bool            // acknowledged events, by the ID of the event's record
 	notifiedWorkers    map[string]map[string]bool // by task: workers that were told that they hold it
 	target             *target
 	cats               *catalogs
 	damagedPartitions  map[int]bool         // partitions that lost acknowledged data
 	lostRecords        []*logEntry          // records lost in a power cut
-	mustStop           map[int]string       // partitions whose loss is known elsewhere, with the reason
-	runsWithLostTask   map[string]bool      // they wait until a user ends them
+	mustStop           map[int]string       // partitions whose loss is evident from a checkpoint or the audit log, with the reason
+	runsWithLostTask   map[string]bool      // runs whose task message was lost, which wait until a user ends them
 	stopped            map[int]error        // at the end: partitions that are stopped, or that verification would stop
 	now                time.Time            // time of the last check
 	currentLog         map[uint64]*logEntry // the entries now in LOG, by sequence
@@ -368,8 +368,9 @@ func (b *checker) readAudit() error {
 	return nil
 }
 
-// recordPowerCut notes which messages are gone, given the streams' contents before
-// the cut. Whatever depends on them is exempt from later checks.
+// recordPowerCut records which messages a power cut destroyed, given the streams'
+// contents before the cut. Runs and partitions that depend on those messages are
+// exempt from later checks.
 func (b *checker) recordPowerCut(before map[string][]fakejs.Stored) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -396,7 +397,7 @@ func (b *checker) recordPowerCut(before map[string][]fakejs.Stored) {
 	for _, m := range gone(events.StreamLog) {
 		e := t.currentLog[m.Seq]
 		if delete(t.currentLog, m.Seq); e == nil {
-			continue // not checked yet, so no client was told about it
+			continue // the checker never saw this entry, so no client was told about it
 		}
 		if t.damagedPartitions[e.partitionID] = true; e.rec != nil {
 			t.lostRecords = append(t.lostRecords, e)

@@ -169,8 +169,8 @@ func (e *engine) assemble(log *journal.Log, tasks, out journal.Publisher) error 
 	quiet := slog.New(slog.DiscardHandler)
 	index := index.New()
 	e.log = log
-	var l *cluster.Lease // set before any partition is acquired
-	e.clockSkew.Store(0) // an owner trusts the clock that it starts with
+	var l *cluster.Lease // assigned below, before any partition is acquired
+	e.clockSkew.Store(0) // start with a correct clock, because a partition owner trusts its initial time
 	heard := journaltest.Listened{Publisher: out, Type: events.ClockStepped, Heard: func(journal.Message) { e.sim.countCoverage("timers held") }}
 	e.owner = partition.New(partition.Options{Journal: e.sim.plan.wrapJournal(log), Tasks: tasks, Out: heard, Key: e.sim.key, Catalogs: e.sim.cats, Instance: e.instance,
 		Beat: heartbeatInterval, BeatOut: heartbeatTimeout, Clock: partition.Clock{Wall: e.wallClock, Mono: monotonicClock, Asleep: func() time.Duration { return 0 }}, Log: quiet,
@@ -374,7 +374,7 @@ func (e *engine) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), 8*time.Second)
 	defer cancel()
 	if e.ctx.Err() != nil {
-		cancel() // killed, so do not wait
+		cancel() // a killed engine does not wait for a graceful shutdown
 	}
 	e.singletonWork.StopAll()
 	e.owner.Close(ctx)

@@ -18,7 +18,7 @@ func TestLostTail_StopsOnlyAffectedPartitions(t *testing.T) {
 	cats := newCatalogs(t)
 	for lost := 1; lost <= 3; lost += 2 {
 		p := faultFreePlan()
-		p.seed, p.runPastRetention = uint64(lost), false // a removed last record is indistinguishable from a lost one
+		p.seed, p.runPastRetention = uint64(lost), false // disable cleanup, because a deleted last record looks like a lost one
 		o := simulateAndInspect(t, p, cats, func(w *simulation) { loseTailAndCheck(t, w, lost) })
 		if o.err != nil {
 			t.Fatal(o.err)

@@ -19,8 +19,8 @@ import (
 // that the seed determines. All goroutines are blocked before each choice.
 type network struct {
 	rng  *rand.Rand
-	hash hash.Hash // digest of all choices
-	log  []string  // the same choices as text, for failure reports
+	hash hash.Hash // digest of all scheduling choices
+	log  []string  // the scheduling choices as text, for failure reports
 
 	lastSeq func(stream string) uint64
 

@@ -90,7 +90,7 @@ func generatePlan(seed uint64) plan {
 	names := slices.Clone(faultNames)
 	rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	names = names[:1+rng.IntN(len(names))]
-	if p.sync == journal.SyncAlways { // acknowledged data is already on disk
+	if p.sync == journal.SyncAlways { // a power cut loses nothing if every write is synced
 		names = slices.DeleteFunc(names, func(name string) bool { return name == "power cut" })
 	}
 	if len(names) > 0 {
@@ -176,7 +176,7 @@ func voteAction(decision string, wrongContent bool) func(*simulation, action) {
 
 // faults holds the failures that a plan can inject, by name.
 var faults = map[string]func(*simulation, action){
-	// Message faults, which wait for a matching message.
+	// The following faults are armed first and take effect on the next matching message.
 	"answer lost":      faultOnWrite("answer lost", false, fakejs.Fate{Mute: true}),
 	"message lost":     faultOnWrite("message lost", true, fakejs.Fate{}),
 	"in flight":        faultOnWrite("in flight", false, fakejs.Fate{Refuse: fakejs.RefuseInFlight}),
@@ -202,7 +202,7 @@ var faults = map[string]func(*simulation, action){
 			return e.Kind == fakejs.Request && e.Stream == "bus"
 		}})
 	},
-	// Engine faults.
+	// The following faults affect an engine process.
 	"crash": func(w *simulation, d action) {
 		if e := w.engineByName(d.actor); e != nil {
 			w.net.dropQueued(e.instance, d.param%2 == 0)
@@ -216,7 +216,7 @@ var faults = map[string]func(*simulation, action){
 			w.scheduleAfter(10*d.param, func() { w.ensureEngine(d.actor) })
 		}
 	},
-	"zombie": func(w *simulation, d action) { // stalls for longer than its lease, then resumes
+	"zombie": func(w *simulation, d action) { // the engine stalls for longer than its lease and then resumes
 		if e := w.engineByName(d.actor); e != nil {
 			w.net.stallProcess(e.instance, 8*time.Second+time.Duration(20*d.param)*time.Millisecond)
 		}
@@ -239,7 +239,7 @@ var faults = map[string]func(*simulation, action){
 			w.scheduleAfter(40*d.param, func() { e.clockSkew.Store(0) })
 		}
 	},
-	// Worker faults.
+	// The following faults affect a worker process.
 	"worker dies": func(w *simulation, d action) {
 		if len(w.workers) == 0 {
 			return
@@ -249,7 +249,7 @@ var faults = map[string]func(*simulation, action){
 			w.scheduleAfter(10*d.param, func() { w.startWorker(wk.name) })
 		}
 	},
-	// Server faults.
+	// The following faults affect the NATS server.
 	"server restart": func(w *simulation, d action) {
 		w.server.Restart(d.param % 6)
 		for _, e := range w.runningEngines() {
@@ -294,7 +294,7 @@ func (w *simulation) powerCut(d action) {
 	for _, name := range []string{events.StreamLog, events.StreamCkpt, events.StreamTasks, events.StreamOut, events.StreamIngress, events.StreamAudit, "KV_" + bucketMarks, "KV_" + bucketLive} {
 		before[name] = w.server.Messages(name, 0)
 		n := rng.IntN(4) * rng.IntN(4)
-		if name == events.StreamAudit { // nothing is removed from other streams until the audit log is synced
+		if name == events.StreamAudit { // lose only recent audit entries, because older ones are synced before the janitor deletes their records
 			n = min(n, len(before[name])-slices.IndexFunc(append(before[name], fakejs.Stored{At: time.Now()}), func(m fakejs.Stored) bool { return time.Since(m.At) < recordRetention/2 }))
 		}
 		w.server.LoseTail(name, n)

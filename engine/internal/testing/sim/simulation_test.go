@@ -350,7 +350,7 @@ func (w *simulation) runUntilIdle() error {
 				}
 			}
 			return w.checker.checkFinal()
-		default: // a timer may be far in the future
+		default: // keep going, because a run may be waiting for a distant timer
 			since = time.Now()
 		}
 	}

@@ -1,4 +1,4 @@
-// Package registrytest has a registry for tests: a real one, in the process.
+// Package registrytest runs in-process image registries for tests.
 package registrytest
 
 import (
@@ -23,13 +23,14 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 )
 
-// User and Password are the login of registries that ask for one.
+// User and Password are the credentials for the test registries that require
+// authentication.
 const User, Password = "ci", "open sesame"
 
-// Open is a registry for everybody.
+// Open starts a registry that requires no authentication.
 func Open(t testing.TB) *httptest.Server { return serve(t, storage()) }
 
-// Private is a registry that wants a login with every request.
+// Private starts a registry that requires basic authentication on every request.
 func Private(t testing.TB) *httptest.Server {
 	all := storage()
 	return serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -41,7 +42,8 @@ func Private(t testing.TB) *httptest.Server {
 	})
 }
 
-// Tokens is a registry that wants a token, and gives one for the login.
+// Tokens starts a registry that requires a bearer token, which it issues in exchange
+// for User and Password.
 func Tokens(t testing.TB) *httptest.Server {
 	all := storage()
 	return serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -81,7 +83,8 @@ func refuse(w http.ResponseWriter, challenge string) {
 	_, _ = io.WriteString(w, `{"errors": [{"code": "UNAUTHORIZED", "message": "authentication required"}]}`)
 }
 
-// Login leaves a login as docker login does, for the rest of the test.
+// Login stores credentials for the registry as docker login does, for the rest of
+// the test.
 func Login(t testing.TB, s *httptest.Server, password string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -93,10 +96,10 @@ func Login(t testing.TB, s *httptest.Server, password string) {
 	t.Setenv("DOCKER_CONFIG", dir)
 }
 
-// Host is the registry's part of a name.
+// Host returns the registry's host and port, as they appear in an image name.
 func Host(s *httptest.Server) string { return strings.SplitN(s.URL, "://", 2)[1] }
 
-// Image makes an image for a platform, with labels.
+// Image returns a test image with the given platform and labels.
 func Image(t testing.TB, platform string, labels map[string]string) v1.Image {
 	t.Helper()
 	layer, err := random.Layer(1000, "application/vnd.docker.image.rootfs.diff.tar.gzip")
@@ -120,7 +123,7 @@ func Image(t testing.TB, platform string, labels map[string]string) v1.Image {
 	return img
 }
 
-// Push stores an image and gives its digest.
+// Push uploads an image or an index to a registry and returns its digest.
 func Push(t testing.TB, image string, what remote.Taggable) string {
 	t.Helper()
 	ref, err := name.ParseReference(image)

@@ -162,7 +162,7 @@ func (g *generator) addFields(t reflect.Type, properties object, required *[]str
 			s = g.workflowSpecSchema(t)
 		}
 		text := g.docs[t.Name()+"."+f.Name]
-		if option == "whole" { // the long form of a key whose short form is the preceding field
+		if option == "whole" { // the key accepts a short form (the preceding field) or a long form (this field)
 			short := properties[name].(object)
 			properties[name] = object{"description": short["description"],
 				"anyOf": []any{object{"type": short["type"]}, object{"type": "array", "items": object{"type": "string"}, "minItems": 1}, s}}
