@@ -341,6 +341,9 @@ func ensureStream(ctx context.Context, nc *nats.Conn, w streamSpec, ours bool) e
 	return nil
 }
 
+// errStreamCreate is the server's generic error for a stream that it could not create.
+var errStreamCreate = &jetstream.APIError{ErrorCode: 10049}
+
 // recreateStream recreates a stream and its consumers, for changes that the server
 // cannot make in place. The messages are lost, so they must be reproducible, as tasks
 // are.
@@ -358,7 +361,12 @@ func recreateStream(ctx context.Context, js jetstream.JetStream, s jetstream.Str
 	if err := js.DeleteStream(ctx, want.Name); err != nil {
 		return nil, err
 	}
+	// After an account's last stream is deleted, the server removes the account's
+	// directories in the background, which can make the next creation fail.
 	s, err := js.CreateStream(ctx, want)
+	for retries := 2; retries > 0 && errors.Is(err, errStreamCreate); retries-- {
+		s, err = js.CreateStream(ctx, want)
+	}
 	for _, c := range consumers {
 		if err == nil {
 			_, err = s.CreateConsumer(ctx, c)

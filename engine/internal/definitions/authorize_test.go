@@ -227,7 +227,7 @@ func TestNameOwner_DeactivatesRolesFromOtherSources(t *testing.T) {
 	told := name(platformSource, true)
 	for _, line := range []string{"mate loses the role lead: Roles shop-team no longer applies", "ben loses the role king: Roles of-ben no longer applies", "eve loses the role lead: Roles eve no longer applies",
 		"ask.yaml:7:49: the quorum requires 3 approvals from lead, but only ana and max have that role (add users to the role, or lower the count)",
-		"acme.yaml:9 no longer grants environment.hold and environment.free and definitions.apply and event.publish everywhere"} {
+		"acme.yaml:9 no longer grants environment.hold, environment.free, definitions.apply and event.publish everywhere"} {
 		if !strings.Contains(told+"\n", line+"\n") {
 			t.Errorf("not told %q, but\n%s", line, told)
 		}
