@@ -56,7 +56,7 @@ func layout(replicas int, maxStore int64) []streamSpec {
 		Subjects: []string{"penstock.audit.>"},
 		Discard:  jetstream.DiscardNew, AllowAtomicPublish: true, DenyDelete: true, DenyPurge: true, Compression: journal.Compression(replicas),
 	}
-	reserved := audit // the configuration from before the audit log was in use
+	reserved := audit // the audit stream as earlier versions created it, before the audit log was in use
 	reserved.Subjects, reserved.AllowAtomicPublish = []string{"penstock.audit.*"}, false
 	list := []streamSpec{
 		{account: events.AccountExt, share: 10, config: jetstream.StreamConfig{
@@ -163,8 +163,8 @@ func measuresBucket() streamSpec {
 	return w
 }
 
-// mirrorsBucket returns another cache bucket. If an entry is missing, the run gets a
-// new chat message.
+// mirrorsBucket returns the cache bucket that stores what was published about each
+// run to external services. If an entry is missing, the run gets a new chat message.
 func mirrorsBucket() streamSpec {
 	w := bucketSpec(events.BucketMirrors, "run status published to Git providers and chat", 1)
 	w.config.MaxAge = mirrorsAge
@@ -303,7 +303,7 @@ func ensureStream(ctx context.Context, nc *nats.Conn, w streamSpec, ours bool) e
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		s, err = js.CreateStream(ctx, want)
 	}
-	if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another engine created it first, with a different limit
+	if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another engine created the stream first, with a different size limit
 		if s, err = js.Stream(ctx, want.Name); errors.Is(err, jetstream.ErrStreamNotFound) {
 			err = errBeingCreated
 		}
@@ -329,7 +329,7 @@ func ensureStream(ctx context.Context, nc *nats.Conn, w streamSpec, ours bool) e
 		return fmt.Errorf("stream %s has the wrong configuration:\n  %s\nrevert it with nats stream edit, or restore it", want.Name, strings.Join(list, "\n  "))
 	}
 	limit := want.MaxBytes
-	if have.MaxBytes <= 0 && limit > 0 { // it was restored, and may hold more than its share
+	if have.MaxBytes <= 0 && limit > 0 { // a restored stream has no limit and may hold more than its share of the storage
 		limit = max(limit, int64(s.CachedInfo().State.Bytes)/4*5)
 	}
 	if ours && limit > 0 && have.MaxBytes < limit {
@@ -340,6 +340,9 @@ func ensureStream(ctx context.Context, nc *nats.Conn, w streamSpec, ours bool) e
 	}
 	return nil
 }
+
+// errStreamCreate is the server's generic error for a stream that it could not create.
+var errStreamCreate = &jetstream.APIError{ErrorCode: 10049}
 
 // recreateStream recreates a stream and its consumers, for changes that the server
 // cannot make in place. The messages are lost, so they must be reproducible, as tasks
@@ -358,7 +361,12 @@ func recreateStream(ctx context.Context, js jetstream.JetStream, s jetstream.Str
 	if err := js.DeleteStream(ctx, want.Name); err != nil {
 		return nil, err
 	}
+	// After an account's last stream is deleted, the server removes the account's
+	// directories in the background, which can make the next creation fail.
 	s, err := js.CreateStream(ctx, want)
+	for retries := 2; retries > 0 && errors.Is(err, errStreamCreate); retries-- {
+		s, err = js.CreateStream(ctx, want)
+	}
 	for _, c := range consumers {
 		if err == nil {
 			_, err = s.CreateConsumer(ctx, c)
