@@ -174,3 +174,11 @@ func TestCanary_CancelRollsBackOnlyCurrentStep(t *testing.T) {
 		}
 	}
 }
+
+func TestUndo_StopsALeftoverCanaryWithTheLiveRelease(t *testing.T) {
+	s := newFakeSplitter(10)
+	r := deploy.Undo(t.Context(), deploy.Strategies()["recreate"], s, deploy.Release{}, "v1", nopReporter{})
+	if r.Outcome != events.Succeeded || len(s.running) > 0 || s.beside != "" {
+		t.Errorf("%s (%v): %s", r.Outcome, r.Error, s.view())
+	}
+}

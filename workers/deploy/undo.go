@@ -52,11 +52,14 @@ func removeCanary(ctx context.Context, target Splitter, beside, live Running, is
 	return successResult(live.Release, beside.Release.Artifact, live.Release.Settings.Instances)
 }
 
-// removeLive stops the live release and leaves nothing live.
+// removeLive stops the live release and any unfinished canary, and leaves nothing live.
 func removeLive(ctx context.Context, target Target, live Running, to Reporter) events.Result {
 	r := &Rollout{Target: target, Reporter: to, Release: Release{Settings: live.Release.Settings}}
-	r.Undo("restore the traffic weights", func(ctx context.Context) error { return r.Weights(ctx, map[Group]int{live.Group: 100}) })
-	err := r.expose(ctx, nil)
+	err := r.evictLeftoverCanary(ctx)
+	if err == nil {
+		r.Undo("restore the traffic weights", func(ctx context.Context) error { return r.Weights(ctx, map[Group]int{live.Group: 100}) })
+		err = r.expose(ctx, nil)
+	}
 	if err == nil {
 		err = ctx.Err() // the last point at which cancellation takes effect
 	}
