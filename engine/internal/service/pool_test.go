@@ -18,7 +18,7 @@ func TestPool_GetsTaskOncePermitted(t *testing.T) {
 	apply("lines", "pools.yaml", lines)
 	var run events.RunView
 	s.asAdmin(events.VerbStart, events.StartRun{ID: "s1", Workflow: "pooled"}, &run) // the workflow that was already applied stays active
-	why := "pool trusted takes tasks of release (pools.yaml:6), and this one is of pooled"
+	why := "pool trusted accepts only tasks from release (pools.yaml:6), but this task belongs to pooled"
 	if r := s.awaitWaitReason(run.ID, "pool"); r.Reason != why {
 		t.Errorf("it waits for %+v", r)
 	}

@@ -354,7 +354,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 	t.Parallel()
 	for want, change := range map[string]func(target, with map[string]any){
 		"apply is required":              func(target, _ map[string]any) { delete(target, "apply") },
-		"a canary needs the command shi": func(_, with map[string]any) { with["strategy"] = "canary" },
+		"a canary requires the shift command": func(_, with map[string]any) { with["strategy"] = "canary" },
 		"unknown field \"aply\"":         func(target, _ map[string]any) { target["aply"] = []any{"x"} },
 		"repository and commit must be":  func(target, _ map[string]any) { target["commit"] = "main" },
 		"requires an undo command":       func(_, with map[string]any) { with["action"] = "remove" },

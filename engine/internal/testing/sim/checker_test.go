@@ -14,6 +14,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/env"
 	"github.com/penstock-cd/penstock/engine/internal/audit"
+	"github.com/penstock-cd/penstock/engine/internal/journal"
 	"github.com/penstock-cd/penstock/engine/internal/partition"
 	"github.com/penstock-cd/penstock/engine/internal/testing/fakejs"
 	"github.com/penstock-cd/penstock/engine/record"
@@ -40,6 +41,10 @@ func (e *logEntry) String() string {
 	return fmt.Sprintf("sequence %d: %s %s, version %d, %s %s by %s, written by %s", e.seq, e.rec.Aggregate, e.rec.ID, e.rec.V, e.rec.In.Kind,
 		e.rec.In.ID, e.rec.In.By, e.rec.Engine)
 }
+
+// isProbe reports whether a message in the LOG stream is a probe, which belongs to no
+// partition.
+func isProbe(m fakejs.Stored) bool { return journal.IsProbe(journal.Entry{Subject: m.Subject}) }
 
 // decodeLogEntry parses a message from the LOG stream.
 func decodeLogEntry(m fakejs.Stored) (*logEntry, error) {
@@ -302,6 +307,10 @@ func (b *checker) checkNewEntries() error {
 	defer b.mu.Unlock()
 	b.observed.now = time.Now()
 	for _, m := range news {
+		if isProbe(m) {
+			b.nextLogSeq = m.Seq + 1
+			continue
+		}
 		e, err := decodeLogEntry(m)
 		if err == nil {
 			e.observedAt = time.Now()

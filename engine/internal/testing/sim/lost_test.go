@@ -60,6 +60,7 @@ func loseTailAndCheck(t *testing.T, w *simulation, n int) {
 	for _, m := range w.server.Messages(events.StreamLog, all[len(all)-n].Seq) {
 		e, err := decodeLogEntry(m)
 		switch {
+		case isProbe(m):
 		case err != nil:
 			t.Error(err)
 		case e.rec != nil && hurt[e.partitionID]:
