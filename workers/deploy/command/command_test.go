@@ -353,13 +353,13 @@ func TestCommandsRunInACheckout(t *testing.T) {
 func TestInvalidSettingsAreRejected(t *testing.T) {
 	t.Parallel()
 	for want, change := range map[string]func(target, with map[string]any){
-		"apply is required":              func(target, _ map[string]any) { delete(target, "apply") },
+		"apply is required":                   func(target, _ map[string]any) { delete(target, "apply") },
 		"a canary requires the shift command": func(_, with map[string]any) { with["strategy"] = "canary" },
-		"unknown field \"aply\"":         func(target, _ map[string]any) { target["aply"] = []any{"x"} },
-		"repository and commit must be":  func(target, _ map[string]any) { target["commit"] = "main" },
-		"requires an undo command":       func(_, with map[string]any) { with["action"] = "remove" },
-		"deploy-tool is not installed":   func(target, _ map[string]any) { target["apply"] = []any{"deploy-tool"} },
-		"status must print":              func(target, _ map[string]any) { target["status"] = []any{"true"} },
+		"unknown field \"aply\"":              func(target, _ map[string]any) { target["aply"] = []any{"x"} },
+		"repository and commit must be":       func(target, _ map[string]any) { target["commit"] = "main" },
+		"requires an undo command":            func(_, with map[string]any) { with["action"] = "remove" },
+		"deploy-tool is not installed":        func(target, _ map[string]any) { target["apply"] = []any{"deploy-tool"} },
+		"status must print":                   func(target, _ map[string]any) { target["status"] = []any{"true"} },
 	} {
 		s := newSite(t, "apply")
 		with := deployInputs(v1)

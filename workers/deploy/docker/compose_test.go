@@ -214,7 +214,7 @@ func TestCompose_SettleAfterLostWorker(t *testing.T) {
 func TestCompose_UnsupportedSettings(t *testing.T) {
 	stack := map[string]any{"compose": "/srv/shop/compose.yaml", "service": "shop"}
 	for want, change := range map[string]func(*deploy.Request){
-		"write strategy: recreate":              func(r *deploy.Request) { r.Strategy = "canary" },
+		"set strategy: recreate":                func(r *deploy.Request) { r.Strategy = "canary" },
 		"instances, port: not supported":        func(r *deploy.Request) { r.Target["port"], r.With.Instances = 80, 2 },
 		"service (the service in it to deploy)": func(r *deploy.Request) { delete(r.Target, "service") },
 		"the absolute path of a Compose file":   func(r *deploy.Request) { r.Target["compose"] = "compose.yaml" },

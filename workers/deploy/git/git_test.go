@@ -221,18 +221,18 @@ func TestTargets_ReportsValueInFile(t *testing.T) {
 func TestInvalidSettingsAreRejected(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization})
 	for want, change := range map[string]func(target, with map[string]any){
-		"repository and file are required":   func(target, _ map[string]any) { delete(target, "file") },
-		"has no file shop/none.yaml":         func(target, _ map[string]any) { target["file"] = "shop/none.yaml" },
-		"has no branch production":           func(target, _ map[string]any) { target["branch"] = "production" },
-		"invalid repository file path":       func(target, _ map[string]any) { target["file"] = "../x" },
-		"strategy canary is not possible":    func(_, with map[string]any) { with["strategy"] = "canary" },
-		"no value found at images[2]":        func(target, _ map[string]any) { target["at"] = "images[2].digest" },
-		"images[name=web] has no digest":     func(target, _ map[string]any) { target["at"] = "images[name=web].digest" },
-		"\"1.2\" is neither a digest nor an": func(target, _ map[string]any) { target["at"] = "images[name=web].newTag" },
-		"env is the only supported":          func(_, with map[string]any) { with["instances"] = 3 },
-		"do it in the repository":            func(_, with map[string]any) { with["action"] = "remove" },
-		"either url or command":              func(target, _ map[string]any) { target["live"] = map[string]any{} },
-		"the artifact is not an image":       func(_, with map[string]any) { with["artifact"] = v1[27:] },
+		"repository and file are required":     func(target, _ map[string]any) { delete(target, "file") },
+		"has no file shop/none.yaml":           func(target, _ map[string]any) { target["file"] = "shop/none.yaml" },
+		"has no branch production":             func(target, _ map[string]any) { target["branch"] = "production" },
+		"invalid repository file path":         func(target, _ map[string]any) { target["file"] = "../x" },
+		"the canary strategy is not supported": func(_, with map[string]any) { with["strategy"] = "canary" },
+		"no value found at images[2]":          func(target, _ map[string]any) { target["at"] = "images[2].digest" },
+		"images[name=web] has no digest":       func(target, _ map[string]any) { target["at"] = "images[name=web].digest" },
+		"\"1.2\" is neither a digest nor an":   func(target, _ map[string]any) { target["at"] = "images[name=web].newTag" },
+		"env is the only supported":            func(_, with map[string]any) { with["instances"] = 3 },
+		"do it in the repository":              func(_, with map[string]any) { with["action"] = "remove" },
+		"either url or command":                func(target, _ map[string]any) { target["live"] = map[string]any{} },
+		"the artifact is not an image":         func(_, with map[string]any) { with["artifact"] = v1[27:] },
 	} {
 		target := map[string]any{"repository": c.bare, "file": file}
 		with := deployInputs(v1)
