@@ -24,7 +24,8 @@ func ShippedKinds() map[string]*TaskKind {
 	for name, spec := range map[string]TaskKindSpec{
 		"build": {Runs: events.RunsRepeatable,
 			Inputs: map[string]string{"repository": "string", "commit": "string", "branch": "string?", "command": "list(string)?", "artifact": "string?", "since": "string?", "running": "list(string)?", "directory": "string?",
-				"image": "string?", "dockerfile": "string?", "base": "string?", "platforms": "list(string)?"},
+				"image": "string?", "dockerfile": "string?", "base": "string?", "platforms": "list(string)?",
+				"buildArgs": "map(string)?", "stage": "string?", "buildSecrets": "map(string)?", "push": "bool?"},
 			Outputs: map[string]string{"image": "string?", "digest": "string", "size": "int", "durationMs": "int", "name": "string",
 				"commit": "string", "sbom": "string", "sbomComponents": "int"}},
 		"image": {Runs: events.RunsRepeatable,
@@ -82,10 +83,15 @@ var builtinInputDocs = map[string]map[string]string{
 		"directory":  "Working directory of the command within the checkout. Default: the root.",
 		"since":      "Deployed commit. The authors of later commits are the authors of the change.",
 		"running":    "Like since, for several environments. Set by the engine.",
-		"image":      "Name of an image to build and push, without a tag. It is tagged with the commit.",
+		"image":      "Name of an image to build and push, without a tag. It is tagged with the commit, plus a suffix if buildArgs, stage or buildSecrets is set.",
 		"dockerfile": "Dockerfile of the image, relative to the root of the checkout. Default: the one in directory, or none, for an image that contains only the program.",
 		"base":       "Base image for a build without a Dockerfile: name@digest. Default: an image with only certificates.",
 		"platforms":  "Platforms of the image, such as [linux/amd64, linux/arm64]. Default: the worker's platform.",
+
+		"buildArgs":    "Values for the Dockerfile's ARG instructions. They are visible in the log and in the image's history.",
+		"stage":        "Stage of a multi-stage Dockerfile to build. Default: the last one.",
+		"buildSecrets": "Secrets for the Dockerfile's RUN --mount=type=secret, by ID. Each value is a secret input, or secret:npm for the state's secret npm.",
+		"push":         "Whether to push the image. If false, a Dockerfile's image stays in the worker's Docker engine and can be deployed only there. Default: true.",
 	},
 	"image": {
 		"image":      "Image that was built elsewhere: name:tag, name@digest or both.",
@@ -169,6 +175,8 @@ func ShowsInput(kind, input string) string {
 	switch kind + "." + input {
 	case "command.run", "build.command", "test.command":
 		return "other users of the host can see program arguments; pass it in env of a command task"
+	case "build.buildArgs", "build.stage":
+		return "it is visible in the docker command's arguments and in the image's history; pass it in buildSecrets"
 	case "deploy.args":
 		return "other users of the host can see program arguments; pass it in env"
 	case "notify.channel", "notify.title", "notify.text", "notify.markup":

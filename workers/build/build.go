@@ -17,13 +17,17 @@
 //	                    builds it from dockerfile or the directory's Dockerfile; without one, the
 //	                    program that the command creates is added to base or to an empty image
 //	platforms           the image's platforms, such as linux/arm64; the worker's by default
+//	buildArgs, stage    values for the Dockerfile's ARG instructions, and the stage to build
+//	buildSecrets        secrets for the Dockerfile's RUN --mount=type=secret, by ID
+//	push                false keeps a Dockerfile's image in the Docker engine instead of pushing it
 //	since               the currently deployed commit, to find the authors of new commits
 //	running             the commits deployed in environments, used the same way; set by the engine
 //
 // Outputs: the artifact's digest, size (bytes) and name; commit (the full
 // hash); durationMs (the command only); sbom (the digest of a CycloneDX 1.6
 // JSON document); and sbomComponents (the number of components it lists). An
-// image build also outputs image, as name@digest.
+// image build also outputs image, as name@digest. The digest of an image that
+// is not pushed is its image ID.
 //
 // Facts: authors (email addresses, omitted if unknown; see gitsrc.Checkout),
 // commits (the number of new commits), history (the newest of them, as an
@@ -34,9 +38,9 @@
 //
 // Error codes: those of package gitsrc, bad_inputs, no_build_command,
 // build_failed, no_artifact, and store_failed, which is retryable. Image builds
-// add those of package registry, no_docker, no_program, no_platform and
-// push_failed. The message of build_failed ends with the last lines of the
-// output.
+// add those of package registry, no_docker, no_buildkit, no_program,
+// no_platform and push_failed. The message of build_failed ends with the last
+// lines of the output.
 //
 // With the default go build, building the same commit twice with the same
 // toolchain produces the same digests. The SBOM contains no timestamp or random
@@ -87,6 +91,8 @@ type inputs struct {
 	Dockerfile string   `json:"dockerfile"`
 	Base       string   `json:"base"`
 	Platforms  []string `json:"platforms"`
+
+	dockerfileOptions
 }
 
 // Do runs the build.
@@ -148,7 +154,7 @@ func parseInputs(job *workers.Job) (in inputs, err error) {
 	if in.Image == "" && (in.Dockerfile != "" || in.Base != "" || len(in.Platforms) > 0) {
 		return in, kind.Fail(kind.BadInputs, "dockerfile, base and platforms apply only to images; set `image`")
 	}
-	return in, nil
+	return in, in.validateDockerfileOptions()
 }
 
 // plan is a command to run and the location of its product. artifact is

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
@@ -27,7 +28,8 @@ type dockerBuilder struct {
 	job       *workers.Job
 	env       []string
 	file, dir string // the Dockerfile and the build context directory
-	buildx    bool   // BuildKit is available
+	buildx    bool   // the buildx plugin is installed
+	secrets   buildSecrets
 }
 
 // dockerVariables locate the Docker engine and its credentials.
@@ -42,18 +44,29 @@ func (h *handler) newDockerBuilder(ctx context.Context, job *workers.Job, in inp
 	if in.Dockerfile != "" {
 		file = filepath.Join(src.Dir, filepath.FromSlash(in.Dockerfile))
 	}
-	if exists, err := isFileInCheckout(src.Dir, file); err != nil || !exists && in.Dockerfile == "" {
+	option := in.firstDockerfileOption()
+	switch exists, err := isFileInCheckout(src.Dir, file); {
+	case err != nil:
 		return nil, err
-	} else if !exists {
+	case exists:
+	case in.Dockerfile != "":
 		return nil, kind.Fail(kind.BadInputs, "dockerfile: commit %s has no file %s", src.Commit, in.Dockerfile)
+	case option != "":
+		return nil, kind.Fail(kind.BadInputs, "%s requires a Dockerfile, but commit %s has none in %s; commit one, or set `dockerfile`",
+			option, src.Commit, describeDirectory(in.Directory))
+	default:
+		return nil, nil
 	}
 	env, err := proc.EnvIn(job.Dir, dockerVariables...)
 	if err != nil {
 		return nil, err
 	}
 	d := &dockerBuilder{h: h, job: job, env: env, file: file, dir: dir}
+	if d.secrets, err = resolveBuildSecrets(ctx, job, in.dockerfileOptions); err != nil {
+		return nil, err
+	}
 	if _, err := d.query(ctx, "version", "--format", "{{.Server.Version}}"); err != nil {
-		if ctx.Err() == nil && in.Dockerfile == "" && isFile(dir, "go.mod") {
+		if ctx.Err() == nil && in.Dockerfile == "" && option == "" && isFile(dir, "go.mod") {
 			fmt.Fprintf(job.Note, "building the image without the Dockerfile because no Docker engine is reachable: %v\n", err)
 			return nil, nil
 		}
@@ -65,6 +78,9 @@ func (h *handler) newDockerBuilder(ctx context.Context, job *workers.Job, in inp
 	if len(in.Platforms) > 1 && !d.buildx {
 		return nil, kind.Fail("no_platform", "a multi-platform image requires docker buildx; install it on this worker, or build for one platform")
 	}
+	if len(d.secrets.flags) > 0 && !d.buildx && !d.hasBuiltInBuildKit(ctx) {
+		return nil, kind.Fail("no_buildkit", "buildSecrets requires BuildKit, which this worker's docker command lacks; install the docker buildx plugin on this worker")
+	}
 	if len(in.Command) == 0 {
 		return d, nil
 	}
@@ -73,6 +89,16 @@ func (h *handler) newDockerBuilder(ctx context.Context, job *workers.Job, in inp
 		_, err = h.run(ctx, job, plan{command: in.Command, dir: dir, env: before})
 	}
 	return d, err
+}
+
+// hasBuiltInBuildKit reports whether the docker command accepts build secrets
+// without the buildx plugin. Docker 20.10 and Podman do; Docker 23 and later do
+// not.
+func (d *dockerBuilder) hasBuiltInBuildKit(ctx context.Context) bool {
+	var help strings.Builder
+	err := proc.Run(ctx, proc.Command{Args: []string{"docker", "build", "--help"}, Dir: d.dir, Env: append(slices.Clone(d.env), "DOCKER_BUILDKIT=1"),
+		Stdout: &help, Stderr: io.Discard, Grace: d.h.Grace})
+	return err == nil && strings.Contains(help.String(), "--secret")
 }
 
 // isFileInCheckout reports whether file is a regular file. Symlinks that lead
@@ -101,8 +127,10 @@ func (d *dockerBuilder) query(ctx context.Context, args ...string) (string, erro
 	return out.Lines(1), err
 }
 
-// build builds and pushes the image and returns its digest.
-func (d *dockerBuilder) build(ctx context.Context, to registry.Reference, platforms []string, labels map[string]string) (digest string, err error) {
+// build builds the image and, by default, pushes it. size is set only for an image
+// that is not pushed. digest is empty if only the registry knows it.
+func (d *dockerBuilder) build(ctx context.Context, to registry.Reference, in inputs, labels map[string]string) (digest string, size int64, err error) {
+	platforms := in.Platforms
 	args, metadataFile := []string{"docker", "build"}, filepath.Join(d.job.Dir, "image.json")
 	if len(platforms) > 1 { // an engine may be unable to store a multi-platform image
 		args = []string{"docker", "buildx", "build", "--push", "--metadata-file", metadataFile}
@@ -114,16 +142,21 @@ func (d *dockerBuilder) build(ctx context.Context, to registry.Reference, platfo
 	for _, name := range slices.Sorted(maps.Keys(labels)) {
 		args = append(args, "--label", name+"="+labels[name])
 	}
+	args = slices.Concat(args, in.dockerFlags(), d.secrets.flags)
 	kit := "DOCKER_BUILDKIT=0"
-	if d.buildx {
+	if d.buildx || len(d.secrets.flags) > 0 {
 		kit = "DOCKER_BUILDKIT=1"
 	}
 	d.job.Progress("building " + to.String())
-	if _, err := d.h.run(ctx, d.job, plan{command: append(args, d.dir), dir: d.dir, env: append(slices.Clone(d.env), kit)}); err != nil {
-		return "", err
+	if _, err := d.h.run(ctx, d.job, plan{command: append(args, d.dir), dir: d.dir, env: slices.Concat(d.env, d.secrets.env, []string{kit})}); err != nil {
+		return "", 0, err
+	}
+	if !in.pushes() {
+		return d.inspectImage(ctx, to)
 	}
 	if len(platforms) <= 1 {
-		return d.push(ctx, to)
+		digest, err = d.push(ctx, to)
+		return digest, 0, err
 	}
 	var image struct {
 		Digest string `json:"containerimage.digest"`
@@ -132,16 +165,32 @@ func (d *dockerBuilder) build(ctx context.Context, to registry.Reference, platfo
 	if err == nil {
 		err = json.Unmarshal(b, &image)
 	}
-	return image.Digest, err
+	return image.Digest, 0, err
+}
+
+// inspectImage returns the ID and size of an image in the Docker engine.
+func (d *dockerBuilder) inspectImage(ctx context.Context, image registry.Reference) (id string, size int64, err error) {
+	line, err := d.query(ctx, "image", "inspect", "--format", "{{.Id}} {{.Size}}", image.String())
+	if err != nil {
+		return "", 0, fmt.Errorf("cannot find %s in the Docker engine after the build: %w", image, err)
+	}
+	found := imageIDAndSizePattern.FindStringSubmatch(line)
+	if found == nil {
+		return "", 0, fmt.Errorf("docker image inspect printed %q instead of the ID and size of %s", line, image)
+	}
+	size, err = strconv.ParseInt(found[2], 10, 64)
+	return "sha256:" + found[1], size, err
 }
 
 var (
-	pushedDigestPattern = regexp.MustCompile(`digest: (sha256:[0-9a-f]{64})`)
-	deniedPattern       = regexp.MustCompile(`(?i)denied|unauthorized|no basic auth|authentication required`)
+	imageIDAndSizePattern = regexp.MustCompile(`^(?:sha256:)?([0-9a-f]{64}) ([0-9]+)$`) // Podman omits the prefix
+	pushedDigestPattern   = regexp.MustCompile(`digest: (sha256:[0-9a-f]{64})`)
+	deniedPattern         = regexp.MustCompile(`(?i)denied|unauthorized|no basic auth|authentication required`)
 )
 
 // push has the Docker engine push an image and then removes the local tag.
-// Layers that the next build can reuse are kept.
+// Layers that the next build can reuse are kept. The digest is empty if the
+// command does not print it, as with Podman.
 func (d *dockerBuilder) push(ctx context.Context, to registry.Reference) (digest string, err error) {
 	d.job.Progress("pushing " + to.String())
 	var logTail proc.Tail
@@ -158,6 +207,8 @@ func (d *dockerBuilder) push(ctx context.Context, to registry.Reference) (digest
 	switch {
 	case err == nil && found != nil:
 		return found[1], nil
+	case err == nil:
+		return "", nil
 	case deniedPattern.MatchString(text):
 		return "", registry.Denied(to, text)
 	}

@@ -1,6 +1,7 @@
 package build
 
 import (
+	"cmp"
 	"context"
 	"debug/elf"
 	"errors"
@@ -22,9 +23,9 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/registry"
 )
 
-// buildImage builds and pushes an image. It uses the Docker engine if the
-// directory has a Dockerfile, and otherwise packs the built program without
-// Docker.
+// buildImage builds an image and, by default, pushes it. It uses the Docker
+// engine if the directory has a Dockerfile, and otherwise packs the built
+// program without Docker.
 func (h *handler) buildImage(ctx context.Context, job *workers.Job, in inputs, src *gitsrc.Checkout) (outputs map[string]any, took time.Duration, err error) {
 	to, err := targetReference(in, src.Commit)
 	if err != nil {
@@ -37,10 +38,11 @@ func (h *handler) buildImage(ctx context.Context, job *workers.Job, in inputs, s
 	prod := product{name: path.Base(to.Name), commit: src.Commit, source: dir}
 	labels := labelsOf(in, src)
 	start := time.Now()
+	var size int64
 	if d, err := h.newDockerBuilder(ctx, job, in, src, dir); err != nil {
 		return nil, 0, err
 	} else if d != nil {
-		to.Digest, err = d.build(ctx, to, in.Platforms, labels)
+		to.Digest, size, err = d.build(ctx, to, in, labels)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -54,20 +56,23 @@ func (h *handler) buildImage(ctx context.Context, job *workers.Job, in inputs, s
 	}
 	took = time.Since(start)
 	job.Progress("storing the SBOM")
-	found, err := registry.Find(ctx, to)
-	if err != nil {
-		return nil, 0, err
+	if in.pushes() {
+		found, err := registry.Find(ctx, to)
+		if err != nil {
+			return nil, 0, err
+		}
+		to.Digest, size = cmp.Or(to.Digest, found.Digest), found.Size
 	}
 	prod.digest = to.Digest
 	outputs, err = storeSBOM(ctx, job, prod)
 	if err != nil {
 		return nil, 0, err
 	}
-	outputs["image"], outputs["size"] = to.Name+"@"+to.Digest, found.Size
+	outputs["image"], outputs["size"] = to.Name+"@"+to.Digest, size
 	return outputs, took, nil
 }
 
-// targetReference returns the reference to push to, with the commit as its tag.
+// targetReference returns the image's reference. Its tag starts with the commit.
 func targetReference(in inputs, commit string) (registry.Reference, error) {
 	to, err := registry.Parse(in.Image)
 	if err != nil {
@@ -81,7 +86,7 @@ func targetReference(in inputs, commit string) (registry.Reference, error) {
 			return to, kind.Fail(kind.BadInputs, "platforms: invalid platform %q; use a value like linux/arm64", p)
 		}
 	}
-	to.Tag = commit
+	to.Tag = commit + in.tagSuffix()
 	return to, nil
 }
 
