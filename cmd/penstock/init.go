@@ -32,10 +32,16 @@ var initTemplates embed.FS
 // initFolder is the subdirectory of the project that init writes to.
 const initFolder = "penstock"
 
+// Files in initFolder that must match each other.
+const (
+	workflowFile     = "release.yaml"
+	environmentsFile = "environments.yaml"
+)
+
 // initFiles lists the files that init writes, with their templates.
 var initFiles = []struct{ name, template string }{
-	{"release.yaml", "release.yaml.tmpl"},
-	{"environments.yaml", "environments.yaml.tmpl"},
+	{workflowFile, "release.yaml.tmpl"},
+	{environmentsFile, "environments.yaml.tmpl"},
 	{"roles.yaml", "roles.yaml.tmpl"},
 	{"release_test.yaml", "scenario.yaml.tmpl"},
 }
@@ -52,6 +58,9 @@ recognizes Go modules, Node packages, Dockerfiles, Python programs, Maven and
 Gradle projects, and static sites. For other projects, it writes placeholder
 commands. All names are prefixed with the directory name or --name, so several
 projects can share a server. Existing files are never overwritten.
+
+A project with a Dockerfile is deployed to Docker, on the ports that init prints.
+It needs no registry unless you name one with --image.
 
 --from creates a starter workflow instead, with its supporting definitions and
 tests. --list lists the starters.`,
@@ -84,31 +93,29 @@ tests. --list lists the starters.`,
 			if err != nil {
 				return err
 			}
-			_, missing := os.Stat(filepath.Join(dir, "Dockerfile"))
-			if p.Image, p.Dockerfile = image, missing == nil; image != "" && !p.Dockerfile && p.Sort != "go" {
-				return usagef("--image: %s has no Dockerfile or Go program to build an image from", dir)
+			if err := p.detectImage(dir, image); err != nil {
+				return err
 			}
 			server := a.queryRunningServer(cmd.Context())
 			if server != nil {
 				p.User = cmp.Or(server.catalog.UserByIdentity(p.Identity), p.User)
 				p.Shared = len(server.catalog.Roles) > 0
 			}
+			if p.DockerTarget {
+				if err := p.choosePorts(server.dockerPorts(), isPortFree); err != nil {
+					return err
+				}
+			}
 			wrote, left, err := writeInitFiles(filepath.Join(dir, initFolder), p)
 			if err != nil {
 				return err
 			}
-			if err := a.printProjectInit(p, server, wrote, left); err != nil {
-				return err
-			}
-			if p.Dockerfile && image == "" && len(wrote) > 0 && docker.Answers(cmd.Context()) {
-				a.printNote("note: found a Dockerfile, and Docker is running. To build an image and deploy containers, remove %s and run again with --image NAME, such as registry.acme.example/%s", p.Folder, p.Name)
-			}
-			return nil
+			return a.printProjectInit(cmd.Context(), p, server, wrote, left)
 		},
 	}
 	cmd.Flags().StringVar(&from, "from", "", "create the starter workflow with this `NAME`")
 	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the workflow, and prefix of all other names (default: the name of the folder)")
-	cmd.Flags().StringVar(&image, "image", "", "build an image with this `NAME`, such as registry.acme.example/shop, and deploy it to Docker")
+	cmd.Flags().StringVar(&image, "image", "", "build and push an image with this `NAME`, such as registry.acme.example/shop, and deploy it to Docker")
 	cmd.Flags().BoolVar(&list, "list", false, "list the starter workflows")
 	_ = cmd.RegisterFlagCompletionFunc("from", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		var names []string
@@ -126,6 +133,8 @@ type initView struct {
 	Wrote []string `json:"wrote"`
 	Left  []string `json:"left"`
 	Next  []string `json:"next"`
+
+	Environments []initEnvironment `json:"environments,omitempty"` // new environments with a fixed port
 }
 
 // runningServer holds the status and definitions of a server that is already
@@ -180,13 +189,24 @@ func (r *runningServer) watchesFolder(folder string) bool {
 	return err == nil && slices.ContainsFunc(r.info.Sources, func(s events.DefinitionSource) bool { return s.Source == "folder:"+abs })
 }
 
-func (a *app) printProjectInit(p project, server *runningServer, wrote, skipped []string) error {
+func (a *app) printProjectInit(ctx context.Context, p project, server *runningServer, wrote, skipped []string) error {
 	where := "using the running server"
 	if server == nil {
 		where = "each in its own terminal"
 	}
-	return a.printInitResult(initView{Found: p.Sort, Wrote: wrote, Left: skipped, Next: nextSteps(p, server)}, "found "+p.About, func() {
+	view := initView{Found: p.Sort, Wrote: wrote, Left: skipped, Next: nextSteps(p, server)}
+	isNew := func(file string) bool { return slices.Contains(wrote, path.Join(p.Folder, file)) }
+	if p.DockerTarget && isNew(environmentsFile) {
+		view.Environments = p.dockerEnvironments()
+	}
+	return a.printInitResult(view, "found "+p.About, func() {
 		a.printProjectWarnings(p)
+		if p.DockerTarget && isNew(workflowFile) && !isNew(environmentsFile) {
+			a.printNote("note: the workflow deploys an image; check that the environments in %s use the docker target", path.Join(p.Folder, environmentsFile))
+		}
+		if p.LocalImage && isNew(workflowFile) && !docker.Answers(ctx) {
+			a.printNote("note: cannot reach Docker on this machine; the worker needs it to build and run the image")
+		}
 		if server != nil && len(skipped) == 0 && server.catalog.Workflows[p.Name] != nil {
 			a.printNote("note: the server already has a workflow named %s; if it belongs to another project, remove the files and run again with --name", p.Name)
 		}
@@ -203,6 +223,12 @@ func (a *app) printInitResult(v initView, head string, notes func(), next, last 
 		}
 		for _, name := range v.Left {
 			fmt.Fprintf(a.stdout, "  skipped %s (already exists)\n", name)
+		}
+		if len(v.Environments) > 0 {
+			fmt.Fprintln(a.stdout, "\nOnce deployed, the application is available at:")
+		}
+		for _, e := range v.Environments {
+			fmt.Fprintf(a.stdout, "  %s  %s (%s)\n", e.URL, e.Name, e.reach)
 		}
 		notes()
 		fmt.Fprintf(a.stdout, "\n%s\n", next)
@@ -223,7 +249,7 @@ func (a *app) printProjectWarnings(p project) {
 	case p.Sort != "plain" && p.Unpushed:
 		a.printNote("note: builds fetch from %s, which does not have your latest commit; push it, or run with --input repository=$PWD", p.Repository)
 	}
-	if p.Sort == "node" && !p.Starts {
+	if p.Sort == "node" && !p.Starts && p.Image == "" {
 		a.printNote("note: package.json has no \"start\" script, but deployments run npm start")
 	}
 }

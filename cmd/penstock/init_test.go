@@ -14,16 +14,17 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func TestInit_SuggestsImageWhenDockerRuns(t *testing.T) {
+func TestInit_WarnsWhenDockerIsUnreachable(t *testing.T) {
 	engine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Api-Version", "1.41") }))
 	defer engine.Close()
+	missing := "unix://" + filepath.Join(t.TempDir(), "no.sock")
 	for _, c := range []struct {
 		host, file string
-		offered    bool
+		warns      bool
 	}{
-		{"tcp://" + engine.Listener.Addr().String(), "Dockerfile", true},
-		{"tcp://" + engine.Listener.Addr().String(), "index.html", false},
-		{"unix://" + filepath.Join(t.TempDir(), "no.sock"), "Dockerfile", false},
+		{"tcp://" + engine.Listener.Addr().String(), "Dockerfile", false},
+		{missing, "index.html", false},
+		{missing, "Dockerfile", true},
 	} {
 		t.Setenv("DOCKER_HOST", c.host)
 		dir := t.TempDir()
@@ -31,7 +32,7 @@ func TestInit_SuggestsImageWhenDockerRuns(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := runCLI(t, "init", dir, "--name", "shop")
-		if got.code != exitOK || strings.Contains(got.stderr, "--image") != c.offered {
+		if got.code != exitOK || strings.Contains(got.stderr, "cannot reach Docker") != c.warns || strings.Contains(got.stderr, "--image") {
 			t.Errorf("%s at %s: exit %d: %s", c.file, c.host, got.code, got.stderr)
 		}
 	}

@@ -36,10 +36,15 @@ type project struct {
 	Identity   string
 	Shared     bool // the server already has Roles definitions
 
-	Image      string // image to build and deploy, from --image
+	Image      string // image to build and deploy
+	LocalImage bool   // Image stays in the Docker engine instead of being pushed
 	Dockerfile bool   // the project has a Dockerfile
 
-	Port    string   // port that the container listens on
+	DockerTarget   bool   // the environments use the docker target
+	StagingPort    int    // host port of the docker target
+	ProductionPort int    // host port of the docker target
+	ContainerPort  string // set if the Dockerfile exposes several ports
+
 	Start   string   // shell command that starts the Python program
 	Install []string // pip arguments for the program's dependencies
 	Testing []string // pip arguments for the program's and its tests' dependencies
@@ -81,8 +86,8 @@ func detectProject(dir, name string) (project, error) {
 	if name != "" && toDefinitionName(name) != name {
 		return p, usagef("invalid --name %q: use lowercase letters, digits and inner hyphens, up to %d characters", name, maxProjectNameLength)
 	}
-	if written := existingWorkflowName(filepath.Join(dir, initFolder, initFiles[0].name)); name == "" && written != "" {
-		p.Name = written
+	if written := existingWorkflow(dir); name == "" && written != nil {
+		p.Name = written.Metadata.Name
 	}
 	p.detectType(dir)
 	p.detectRepository(dir, abs)
@@ -95,18 +100,19 @@ func detectProject(dir, name string) (project, error) {
 	return p, nil
 }
 
-// existingWorkflowName returns the name of the workflow in a file from an earlier
-// init, or "".
-func existingWorkflowName(file string) string {
+// existingWorkflow returns the workflow that an earlier init wrote for the project in
+// dir, or nil.
+func existingWorkflow(dir string) *workflows.Workflow {
+	file := filepath.Join(dir, initFolder, workflowFile)
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return ""
+		return nil
 	}
 	set, _ := parse.Look([]parse.File{{Name: file, Content: text}})
-	for name := range set.Catalog().Workflows {
-		return name
+	for _, w := range set.Catalog().Workflows {
+		return w
 	}
-	return ""
+	return nil
 }
 
 // maxProjectNameLength leaves room for suffixes such as -production.
@@ -130,8 +136,6 @@ func toDefinitionName(s string) string {
 	}
 	return strings.Trim(s[:min(len(s), maxProjectNameLength)], "-")
 }
-
-var exposedPortPattern = regexp.MustCompile(`(?im)^\s*EXPOSE\s+([0-9]+)`)
 
 // dirReader reads files in a directory, treating unreadable ones as missing.
 type dirReader string
@@ -188,10 +192,7 @@ func (p *project) detectType(dir string) {
 	case in.exists("package.json"):
 		p.detectNode(in)
 	case in.exists("Dockerfile"):
-		p.Sort, p.About, p.Port = "docker", "a Dockerfile", "8080"
-		if m := exposedPortPattern.FindStringSubmatch(in.readText("Dockerfile")); m != nil {
-			p.Port = m[1]
-		}
+		p.Sort, p.About = "docker", "a Dockerfile"
 	case p.detectPython(in), p.detectJava(in), p.detectStaticSite(in):
 	}
 }
