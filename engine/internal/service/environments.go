@@ -45,7 +45,7 @@ func (s *Service) listEnvironments(ctx context.Context, who Principal, _ emptyRe
 // describeEnvironment returns the current view of an environment.
 func (s *Service) describeEnvironment(name string) events.EnvironmentView {
 	e := s.o.Index.Environment(name)
-	v := environmentView(name, e)
+	v := s.environmentView(name, e)
 	d := s.admissionStatus(name, e)
 	v.Open, v.Closed, v.Until = d.Open, d.Reason, optionalTime(d.Until)
 	if !d.Open {
@@ -101,7 +101,7 @@ func (s *Service) removedEnvironmentWarnings(changes []events.Definition, known 
 		if def.Kind != "Environment" || def.Change != "removed" {
 			continue
 		}
-		v := environmentView(def.Name, s.o.Index.Environment(known(def.Name)))
+		v := s.environmentView(def.Name, s.o.Index.Environment(known(def.Name)))
 		if v.Holder != "" {
 			texts = append(texts, fmt.Sprintf("Environment %s is removed while run %s has its lock: work in progress there continues, and nothing new starts", def.Name, v.Holder))
 		}
@@ -135,7 +135,18 @@ func optionalTimeFromMillis(ms int64) *time.Time {
 	return new(time.UnixMilli(ms).UTC())
 }
 
-func environmentView(name string, e *env.Environment) events.EnvironmentView {
+// queuedRuns returns the runs that wait in a lock queue, in order. It omits runs that
+// have ended, whose requests stay in the queue until they decline the grant.
+func (s *Service) queuedRuns(l *env.Line) (ids []string) {
+	for _, q := range l.Queue {
+		if line, ok := s.o.Index.Run(q.Run); !ok || line.Status != run.StatusDone {
+			ids = append(ids, q.Run)
+		}
+	}
+	return ids
+}
+
+func (s *Service) environmentView(name string, e *env.Environment) events.EnvironmentView {
 	v := events.EnvironmentView{Name: name}
 	if e == nil {
 		return v
@@ -143,9 +154,7 @@ func environmentView(name string, e *env.Environment) events.EnvironmentView {
 	if h := e.Holder; h != nil {
 		v.Holder, v.Grant, v.Since = h.Run, h.Grant, optionalTimeFromMillis(h.Since)
 	}
-	for _, q := range e.Queue {
-		v.Queue = append(v.Queue, q.Run)
-	}
+	v.Queue = s.queuedRuns(&e.Line)
 	for _, h := range e.Holds {
 		v.Holds = append(v.Holds, events.HoldView{ID: h.ID, By: h.By, Reason: h.Reason, At: *optionalTimeFromMillis(h.At), Until: optionalTimeFromMillis(h.Until)})
 	}

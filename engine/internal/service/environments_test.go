@@ -245,3 +245,30 @@ func TestApply_WarnsAboutRunsInRemovedEnvironment(t *testing.T) {
 		}
 	}
 }
+
+func TestEnvironmentQueue_OmitsEndedRuns(t *testing.T) {
+	s := newTestEngine(t)
+	holder, ask := s.startShopRun()
+	s.approve(holder, ask)
+	s.awaitWaitReason(holder, events.WaitWorker)
+	var canceled, live events.RunView
+	for i, v := range []*events.RunView{&canceled, &live} {
+		s.asAdmin(events.VerbStart, events.StartRun{ID: []string{"s2", "s3"}[i], Workflow: "ship"}, v)
+		s.approve(v.ID, ask)
+		if got := s.awaitWaitReason(v.ID, events.WaitLock).Place; got != i+1 {
+			t.Fatalf("place = %d, want %d", got, i+1)
+		}
+	}
+	s.asAdmin(events.VerbCancel, events.CancelRun{ID: "c1", Run: canceled.ID}, nil)
+	for deadline := time.Now().Add(10 * time.Second); s.awaitWaitReason(live.ID, events.WaitLock).Place != 1; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("the canceled run still counts toward the queue position")
+		}
+	}
+	var all events.Environments
+	s.asAdmin(events.VerbEnvironments, struct{}{}, &all)
+	i := slices.IndexFunc(all.Environments, func(v events.EnvironmentView) bool { return v.Name == "shop" })
+	if got, want := all.Environments[i].Queue, []string{live.ID}; !slices.Equal(got, want) {
+		t.Errorf("queue = %v, want %v", got, want)
+	}
+}

@@ -208,7 +208,7 @@ func (s *Service) addKeptLockAdvice(ctx context.Context, w *events.WaitReason) {
 // addQueuePosition adds to a wait reason the run that holds the awaited lock or key,
 // and the waiting run's position in the queue.
 func (s *Service) addQueuePosition(id string, l *env.Line, w *events.WaitReason) {
-	w.Place = l.Place(id)
+	w.Place = 1 + slices.Index(s.queuedRuns(l), id)
 	if h := l.Holder; h != nil && h.Run != id {
 		w.Holder = h.Run
 		w.HolderSince = new(time.UnixMilli(h.Since).UTC())
