@@ -104,7 +104,7 @@ func (x *step) checkEligibility(a *Approval, who string, roles []string, known b
 		case ex == "authors" && !known:
 			return events.CannotAuthors, x.unknownAuthorsReason() + ", and authors cannot approve their own change"
 		case ex == "authors" && slices.Contains(x.currentAuthorNames(), x.canonicalVoter(who)):
-			return events.CannotAuthor, fmt.Sprintf("%s is an author of this change%s", who, parenthesize(x.s.AuthorsOf))
+			return events.CannotAuthor, fmt.Sprintf("%s is an author of this change%s", who, parenthesize(x.authorsBasis()))
 		case ex == "starter" && x.canonicalVoter(who) == x.s.starter() && !hasInheritedVote(a, who):
 			return events.CannotStarter, fmt.Sprintf("%s started this run", who)
 		case x.canonicalVoter(x.currentUserName(ex)) == x.canonicalVoter(who):
@@ -344,10 +344,7 @@ func (x *step) approvalOutcome() (string, *events.TaskError, bool) {
 	}
 	if no, over := x.findRejection(a); over {
 		x.closeApproval(events.Rejected, "")
-		text := no.User + " rejected the change"
-		if no.Comment != "" {
-			text += ": " + no.Comment
-		}
+		text := rejectionText(no, activeDecisions(a.Said, events.Reject, x.now))
 		return events.Rejected, &events.TaskError{Code: "rejected", Message: text}, true
 	}
 	if complete, _ := x.evaluateApproval(a); !complete {
@@ -363,6 +360,22 @@ func (x *step) approvalOutcome() (string, *events.TaskError, bool) {
 	x.storeGivenApproval(a)
 	x.closeApproval(events.Succeeded, reason)
 	return events.Succeeded, nil, true
+}
+
+// rejectionText describes the rejections that ended an approval, the last of which is
+// deciding.
+func rejectionText(deciding Decision, all []Decision) string {
+	if len(all) < 2 {
+		return deciding.User + " rejected the change" + prefixIfSet(": ", deciding.Comment)
+	}
+	var users, comments []string
+	for _, d := range all {
+		users = append(users, d.User)
+		if d.Comment != "" {
+			comments = append(comments, d.User+": "+d.Comment)
+		}
+	}
+	return render.And(render.Limit(users, maxReportedFailures)) + " rejected the change" + parenthesize(joinWithSemicolons(comments[:min(len(comments), maxReportedFailures)]))
 }
 
 // storeGivenApproval stores a completed approval. For a state that is visited

@@ -317,6 +317,15 @@ func (x *step) currentAuthorNames() []string {
 	return names
 }
 
+// authorsBasis explains how the authors were determined, if that needs explaining. A
+// rollback or restart inherits an explanation that was true only for the original run.
+func (x *step) authorsBasis() string {
+	if x.s.Redeploy != nil && x.s.AuthorsOf != "" {
+		return "as determined when this version was first deployed"
+	}
+	return x.s.AuthorsOf
+}
+
 // authorsKnown reports whether all authors of the change are known.
 func (x *step) authorsKnown() bool { return x.s.AuthorsSet && len(x.s.Unsaid) == 0 }
 

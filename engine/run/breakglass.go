@@ -225,6 +225,9 @@ func (x *step) checkReview(r *events.ReviewRun) (code, reason string) {
 		envs = append(envs, g.Env)
 	}
 	if !x.mayApprove(&Approval{Envs: envs}, roles) {
+		if len(roles) == 0 && x.in.Admin {
+			return events.CodeDenied, x.unnamedAdministratorText("review")
+		}
 		return events.CodeDenied, deniedText(who, roles, "review an emergency override, which requires permission to approve for "+cmp.Or(strings.Join(x.displayEnvNames(envs...), ", "), "the run"))
 	}
 	if len(meant) == 0 {

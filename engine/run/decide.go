@@ -116,7 +116,7 @@ func (x *step) checkDecisionAllowed(a *Approval, d *events.Decide, roles, delega
 		return events.CodeConflict, fmt.Sprintf("%s delegated the decision to %s; withdraw the delegation to decide yourself", who, previous.To)
 	}
 	if len(roles) == 0 && x.in.Admin {
-		return events.CodeDenied, fmt.Sprintf("%s is an administrator credential, which can decide only as a user who has a role; add the identity penstock:%s to a user in Roles", who, x.credential)
+		return events.CodeDenied, x.unnamedAdministratorText("decide")
 	}
 	if why := x.ineligibleReason(a, who, roles); why != "" {
 		return events.CodeDenied, why
@@ -288,4 +288,10 @@ func quorumRoles(quorum []*workflows.Seat) string {
 		roles = append(roles, seat.Role)
 	}
 	return render.Or(roles)
+}
+
+// unnamedAdministratorText is the reason for denying a decision or review to an
+// administrator credential that belongs to no user with a role.
+func (x *step) unnamedAdministratorText(verb string) string {
+	return fmt.Sprintf("%s is an administrator credential, which can %s only as a user who has a role; add the identity penstock:%s to a user in Roles", x.in.By, verb, x.credential)
 }

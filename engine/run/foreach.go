@@ -222,6 +222,9 @@ func (x *step) skipsWhenClosed(t *Task) bool {
 	return t.Member != "" && t.Of == "" && st != nil && st.ForEach != nil && st.ForEach.OnHold == "skip"
 }
 
+// maxReportedSkips is the number of skipped members that a visit names.
+const maxReportedSkips = 5
+
 // skipClosedMembers skips the members whose environment is closed, if the state has
 // onHold: skip.
 func (x *step) skipClosedMembers(f *workflows.ForEach) {
@@ -235,6 +238,10 @@ func (x *step) skipClosedMembers(f *workflows.ForEach) {
 		}
 		e := x.s.Each
 		setEntry(&e.Skipped, t.Member, d.Reason)
+		visit := &x.s.Path[len(x.s.Path)-1]
+		if visit.Skips++; visit.Skips <= maxReportedSkips {
+			visit.Skipped = append(slices.Clip(visit.Skipped), t.Member)
+		}
 		x.emit(events.MemberLeft, events.Happening{State: t.Path, Environment: t.Env, Reason: d.Reason})
 		return true
 	})

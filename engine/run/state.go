@@ -136,6 +136,9 @@ type Visited struct {
 	Out     int64             `json:"out,omitempty"`
 	Outcome string            `json:"o,omitempty"`
 	Error   *events.TaskError `json:"e,omitempty"`
+
+	Skips   int      `json:"skips,omitempty"`   // number of forEach members that were skipped
+	Skipped []string `json:"skipped,omitempty"` // the first maxReportedSkips of them
 }
 
 // Task statuses.

@@ -228,6 +228,11 @@ func (p *scriptPlayer) runCommand(line []string) {
 		for _, r := range p.waitReasons() {
 			p.printWaitReason(r)
 		}
+	case "ended":
+		why := run.Explain(p.defs, p.state, int64(len(p.records)), p.clock)
+		for _, line := range append([]string{why.Short}, why.Ended...) {
+			fmt.Fprintf(&p.out, "  %s\n", line)
+		}
 	case "explain":
 		n, _ := strconv.Atoi(arg(0))
 		p.printRecordExplanation(n)

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,6 +13,13 @@ import (
 // maxReasonBytes limits the message of an end reason.
 const maxReasonBytes = 500
 
+// causeByOutcome has the outcomes that have an end cause of their own.
+var causeByOutcome = map[string]string{
+	events.Rejected:   events.EndedByRejection,
+	events.Expired:    events.EndedByExpiry,
+	events.Superseded: events.EndedByNewerRun,
+}
+
 // endReason returns why the run ended. It prefers the final state's message, then
 // the run's own error, then a cancellation, then the last state that had an error.
 func (s *State) endReason() events.EndReason {
@@ -19,7 +27,7 @@ func (s *State) endReason() events.EndReason {
 	switch {
 	case s.Message != "" || s.Outcome == events.Succeeded:
 	case s.Error != nil:
-		e.Cause, e.Code, e.Message = events.EndedByError, s.Error.Code, s.Error.Message
+		e.Cause, e.Code, e.Message = cmp.Or(causeByOutcome[s.Outcome], events.EndedByError), s.Error.Code, s.Error.Message
 	case s.Cancel != nil:
 		e.Cause, e.By, e.Message = events.EndedByCancel, s.Cancel.By, s.Cancel.Reason
 	default:
@@ -30,8 +38,34 @@ func (s *State) endReason() events.EndReason {
 			}
 		}
 	}
-	e.Message = firstLine(e.Message)
+	e.Message, e.Skipped, e.FailedFinally = firstLine(e.Message), s.skippedMembers(), s.failedFinallyTasks()
 	return e
+}
+
+// skippedMembers returns the members that were skipped in the last visit to each
+// forEach state.
+func (s *State) skippedMembers() (list []events.SkippedMembers) {
+	for _, p := range s.Path {
+		if p.Skips > 0 && p.Visit == s.Visits[p.State] {
+			list = append(list, events.SkippedMembers{State: p.State, Count: p.Skips, Members: p.Skipped})
+		}
+	}
+	return list
+}
+
+// failedFinallyTasks returns the finally tasks that ended without succeeding.
+func (s *State) failedFinallyTasks() (list []events.FailedTask) {
+	for _, t := range s.Tasks {
+		if !t.Closing || t.Detached || t.Of != "" || t.Status != taskDone || t.Outcome == events.Succeeded {
+			continue
+		}
+		failed := events.FailedTask{Task: t.Path, Outcome: t.Outcome}
+		if t.Error != nil {
+			failed.Message = firstLine(t.Error.Message)
+		}
+		list = append(list, failed)
+	}
+	return list
 }
 
 // firstLine returns the first line of text, truncated to maxReasonBytes.
@@ -74,12 +108,18 @@ func Explain(d Definitions, s *State, records, now int64) events.WhyView {
 		if p.Error != nil {
 			line += ": " + p.Error.Message
 		}
+		if p.Skips > 0 {
+			line += " (" + render.Count(p.Skips, "member") + " skipped because of a hold, freeze or deployment window)"
+		}
 		v.Ended = append(v.Ended, line)
 		for _, d := range v.Run.Decisions {
 			if d.State == p.State && d.Visit == p.Visit && d.Decision == events.Approve {
 				v.Ended = append(v.Ended, fmt.Sprintf("%s (%s) approved at %s%s", d.By, rolesText(d.Roles), render.Clock{}.Time(d.At), prefixIfSet(": ", d.Comment)))
 			}
 		}
+	}
+	for _, t := range v.Run.End.FailedFinally {
+		v.Ended = append(v.Ended, t.Task+" "+render.Outcome(t.Outcome)+prefixIfSet(": ", t.Message))
 	}
 	if c := s.Cancel; c != nil {
 		v.Ended = append(v.Ended, c.text())

@@ -2,6 +2,9 @@ package render
 
 import (
 	"cmp"
+	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/penstock-cd/penstock/events"
 )
@@ -25,8 +28,39 @@ var outcomeLabels = map[string]string{events.Cancelled: "Canceled", events.Timed
 func OutcomeLabel(outcome string) string { return cmp.Or(outcomeLabels[outcome], Capitalize(outcome)) }
 
 // End describes how a run with the given outcome ended, such as "Failed in verify:
-// 3 tests failed".
+// 3 tests failed". It includes the result of Caveats.
 func End(outcome string, e events.EndReason) string {
+	text, caveats := endCause(outcome, e), Caveats(e)
+	switch {
+	case caveats == "":
+		return text
+	case outcome == events.Succeeded && e.Message == "":
+		return text + ", but " + caveats
+	}
+	return text + " (" + caveats + ")"
+}
+
+// Caveats describes what the outcome of a run does not show, such as "eu and us were
+// skipped in rollout; cleanup task finally.1 failed". It returns "" if there is nothing.
+func Caveats(e events.EndReason) string {
+	var clauses []string
+	for _, s := range e.Skipped {
+		names, verb := slices.Clone(s.Members), " were"
+		if more := s.Count - len(names); more > 0 {
+			names = append(names, fmt.Sprintf("%d more", more))
+		}
+		if s.Count == 1 {
+			verb = " was"
+		}
+		clauses = append(clauses, And(names)+verb+" skipped in "+s.State)
+	}
+	for _, t := range e.FailedFinally {
+		clauses = append(clauses, "cleanup task "+t.Task+" "+Outcome(t.Outcome))
+	}
+	return strings.Join(clauses, "; ")
+}
+
+func endCause(outcome string, e events.EndReason) string {
 	label := OutcomeLabel(outcome)
 	switch {
 	case e.Cause == events.EndedByCancel:

@@ -104,7 +104,10 @@ var exampleEnds = []struct {
 	{events.Failed, events.EndReason{Cause: events.EndedByState, State: "verify", Outcome: events.Failed, Message: testFailure.Message}},
 	{events.Failed, events.EndReason{Cause: events.EndedByState, State: "approve", Outcome: events.Rejected, Message: "li rejected the change"}},
 	{events.Cancelled, events.EndReason{Cause: events.EndedByCancel, By: "ana", Message: "wrong branch"}},
-	{events.Superseded, events.EndReason{Cause: events.EndedByError, Message: "the newer run k3f9 has the same concurrency key, shop"}},
+	{events.Succeeded, events.EndReason{Cause: events.EndedInState, Skipped: []events.SkippedMembers{{State: "rollout", Count: 1, Members: []string{"eu"}}}}},
+	{events.Succeeded, events.EndReason{Cause: events.EndedInState, Message: "released 1.4", Skipped: []events.SkippedMembers{{State: "rollout", Count: 4, Members: []string{"eu", "us"}}}}},
+	{events.Succeeded, events.EndReason{Cause: events.EndedInState, FailedFinally: []events.FailedTask{{Task: "finally.1", Outcome: events.TimedOut}}}},
+	{events.Superseded, events.EndReason{Cause: events.EndedByNewerRun, Message: "the newer run k3f9 has the same concurrency key, shop"}},
 }
 
 var exampleEvents = map[string][]events.Happening{
