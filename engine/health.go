@@ -80,7 +80,10 @@ func (e *Engine) degradations() map[string]string {
 	}
 	if stuck := e.stuckEnvironments(); len(stuck) > 0 {
 		name := slices.Sorted(maps.Keys(stuck))[0]
-		all["environments"] = fmt.Sprintf("%d locked by finished runs; the first is %s, locked by %s; see penstock why %s", len(stuck), name, stuck[name], stuck[name])
+		all["environments"] = fmt.Sprintf("%s is still locked by finished run %s; see penstock why %[2]s", name, stuck[name])
+		if len(stuck) > 1 {
+			all["environments"] += fmt.Sprintf(" (finished runs hold %d locks in total)", len(stuck))
+		}
 	}
 	return all
 }

@@ -8,7 +8,7 @@ const (
 	EndedByState  = "stateFailed" // an earlier state did not succeed
 
 	EndedByRejection = "rejected"   // an approval was rejected
-	EndedByExpiry    = "expired"    // an approval request or a wait expired
+	EndedByExpiry    = "expired"    // an approval request expired
 	EndedByNewerRun  = "superseded" // a newer run or deployment superseded it
 )
 

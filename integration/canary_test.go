@@ -97,7 +97,7 @@ func TestCanary_RollsBackBadVersionAndReportsImpact(t *testing.T) {
 			}
 		}()
 	}
-	reached := regexp.MustCompile(`served \d+ requests, ([1-9]\d* of them with an error|of which [1-9]\d* failed)`)
+	reached := regexp.MustCompile(`[1-9]\d* of \d+ requests to the new version failed|served \d+ requests, of which [1-9]\d* failed`)
 	for mode, why := range map[string]string{"flaky": "metric errors", "mortal": "exit status 7"} {
 		if out := release(mode); !strings.Contains(out, why) || !reached.MatchString(out) {
 			t.Errorf("a %s version:\n%s", mode, out)

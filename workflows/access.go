@@ -421,11 +421,11 @@ func (c *Catalog) Thing(action, name string) (Resource, error) {
 	if !slices.Contains(Actions(), action) || action == ActEverything {
 		return Resource{}, fmt.Errorf("unknown action %q; %s", action, suggestName(action, Actions()[:len(Actions())-1]))
 	}
-	missing := func(what string, known []string) (Resource, error) {
+	missing := func(kind, what string, known []string) (Resource, error) {
 		if name == "" {
 			return Resource{}, fmt.Errorf("%s requires the name of %s, or * for all", action, what)
 		}
-		return Resource{}, fmt.Errorf("%q not found; %s", name, suggestName(name, known))
+		return Resource{}, fmt.Errorf("%s %q not found; %s", kind, name, suggestName(name, known))
 	}
 	switch kind, _, _ := strings.Cut(action, "."); {
 	case name == "*" || action == ActEventSend && name == "":
@@ -436,17 +436,17 @@ func (c *Catalog) Thing(action, name string) (Resource, error) {
 		if doc := c.findOrStubDocument(name); doc != nil {
 			return DocumentOf(doc), nil
 		}
-		return missing("a definition (KIND/NAME)", Kinds())
+		return missing("definition", "a definition (KIND/NAME)", Kinds())
 	case kind == "environment":
 		if c.Environment(name) != nil {
 			return EnvironmentOf(name), nil
 		}
-		return missing("an environment", sortedKeys(c.Environments))
+		return missing("environment", "an environment", sortedKeys(c.Environments))
 	}
 	if w := c.Workflows[name]; w != nil {
 		return RunOf(w), nil
 	}
-	return missing("a workflow", sortedKeys(c.Workflows))
+	return missing("workflow", "a workflow", sortedKeys(c.Workflows))
 }
 
 // findOrStubDocument returns the definition KIND/NAME, or an empty one with that

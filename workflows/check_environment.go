@@ -77,7 +77,11 @@ func (k *docChecker) checkPromotion(e *Environment) {
 	for at := k.findBlockedSource(e); at != "" && len(way) <= len(k.catalog.Environments); at = k.findBlockedSource(k.catalog.Environments[at]) {
 		way = append(way, at)
 		if at == e.Metadata.Name {
-			k.errorAtValue("spec.promotesFrom", "promotes-in-a-circle", "remove promotesFrom from one of them",
+			hint := "remove promotesFrom from one of them"
+			if len(way) == 2 {
+				hint = "an environment cannot promote from itself; remove " + at + " from promotesFrom"
+			}
+			k.errorAtValue("spec.promotesFrom", "promotes-in-a-circle", hint,
 				"promotion cycle, so nothing can be promoted: %s", strings.Join(way, " promotes from "))
 			return
 		}

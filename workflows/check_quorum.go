@@ -153,7 +153,7 @@ func describeEligible(people []string) string {
 	case 1:
 		return "only " + people[0] + " has that role"
 	}
-	return "only " + strings.Join(people, " and ") + " have that role"
+	return "only " + render.And(people) + " have that role"
 }
 
 // checkApprovalRules warns about approval rules that can never pass, and about

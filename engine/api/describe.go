@@ -48,7 +48,7 @@ var defaultDocs = map[string]string{
 // periodParamDocs describes the parameters that specify a period.
 var periodParamDocs = map[string]string{
 	"from": "Start of the period: a date in UTC, or a time with a time zone.", "to": "End of the period: a date (inclusive) or a time (exclusive).",
-	"since": "Length of the period, or its first day.", "until": "Last day of the period. Defaults to today.",
+	"since": "Start of the period, as a date or as a length such as 90d.", "until": "Last day of the period. Defaults to today.",
 }
 
 // exampleValues holds examples of parameters and body fields, by name.

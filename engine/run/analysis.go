@@ -275,8 +275,8 @@ func (x *step) stopSamples(t *Task) {
 	}
 }
 
-// metricText describes the samples of a metric, such as "metric errors failed at 0.07
-// (old version 0.01), with 3 failures and 2 allowed".
+// metricText describes the samples of a metric, such as "metric errors failed at 0.07,
+// compared with 0.01 for the old version (3 failed samples; the limit is 2)".
 func (t *Task) metricText(m *workflows.Metric, seen *Metric) string {
 	if len(seen.Samples) == 0 && seen.Last == "" {
 		return "metric " + m.Name + " has no samples"
@@ -285,18 +285,18 @@ func (t *Task) metricText(m *workflows.Metric, seen *Metric) string {
 	if n := len(seen.Samples); n > 0 {
 		s += " at " + record.Text(seen.Samples[n-1])
 	}
-	if baseline := "old version"; seen.Baseline != nil {
+	if baseline := "the old version"; seen.Baseline != nil {
 		if t.isFlagRelease() {
 			baseline = "other users"
 		}
-		s += fmt.Sprintf(" (%s %s)", baseline, record.Text(*seen.Baseline))
+		s += fmt.Sprintf(", compared with %s for %s", record.Text(*seen.Baseline), baseline)
 	}
 	s += prefixIfSet(" because ", seen.Why)
 	if seen.Failed > 0 {
-		s += fmt.Sprintf(", with %s and %d allowed", render.Count(seen.Failed, "failure"), m.Failures)
+		s += fmt.Sprintf(" (%s; the limit is %d)", render.Count(seen.Failed, "failed sample"), m.Failures)
 	}
 	if allowed := m.MayBeInconclusive(); seen.Neither > allowed {
-		s += fmt.Sprintf(", with %s and %d allowed", render.Count(seen.Neither, "inconclusive sample"), allowed)
+		s += fmt.Sprintf(" (%s; the limit is %d)", render.Count(seen.Neither, "inconclusive sample"), allowed)
 	}
 	return s
 }

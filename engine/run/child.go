@@ -115,6 +115,9 @@ func (x *step) handleChildEnded(c *record.ChildEnded) {
 	err := c.Error
 	if err == nil && c.Outcome != events.Succeeded {
 		err = &events.TaskError{Code: "child_" + c.Outcome, Message: fmt.Sprintf("child run %s %s", c.Run, render.Outcome(c.Outcome))}
+	} else if err != nil {
+		err = new(*err)
+		err.Message = "in child run " + c.Run + ", " + err.Message
 	}
 	x.mergeChildFacts(t, c)
 	outcome, outputs := c.Outcome, c.Outputs

@@ -39,6 +39,9 @@ func (x *step) handleDecision(d *events.Decide) {
 	}
 	if reason != "" {
 		x.rejectCommand(events.ApprovalRefused, code, reason)
+		if why, text := x.checkEligibility(a, x.in.By, roles, x.authorsKnown()); text == reason && (why == events.CannotAuthor || why == events.CannotStarter) {
+			x.out.Answer.Reason = x.in.By + " cannot decide on this approval: " + reason // the reason alone does not read as a denial
+		}
 		return
 	}
 	vote := Decision{ID: d.ID, User: x.in.By, Roles: roles, Decision: d.Decision, Comment: d.Comment, At: x.now, Via: d.Via, Content: a.Content}
@@ -113,7 +116,7 @@ func (x *step) checkDecisionAllowed(a *Approval, d *events.Decide, roles, delega
 		return events.CodeInvalid, fmt.Sprintf("unknown decision %q", d.Decision)
 	}
 	if hasPrevious && previous.Decision == events.Delegate {
-		return events.CodeConflict, fmt.Sprintf("%s delegated the decision to %s; withdraw the delegation to decide yourself", who, previous.To)
+		return events.CodeConflict, fmt.Sprintf("%s has already delegated the decision to %s; withdraw that delegation first", who, previous.To)
 	}
 	if len(roles) == 0 && x.in.Admin {
 		return events.CodeDenied, x.unnamedAdministratorText("decide")

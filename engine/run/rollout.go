@@ -303,7 +303,10 @@ func impactText(outputs record.Values) string {
 	if requests == nil || failed == nil {
 		return ""
 	}
-	return fmt.Sprintf("; it had served %s requests, %s of them with an error", record.Text(requests), record.Text(failed))
+	if record.Text(requests) == "0" {
+		return "; the new version served no requests"
+	}
+	return fmt.Sprintf("; %s of %s requests to the new version failed", record.Text(failed), record.Text(requests))
 }
 
 // endAbortedRollout ends a rollout after its rollback. fault is the error of the

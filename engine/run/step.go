@@ -8,11 +8,13 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -284,9 +286,20 @@ func readInput(decl *workflows.Input, v any, text bool) (any, error) {
 		c, err := t.Conform(e)
 		return err == nil && reflect.DeepEqual(c, v)
 	}) {
-		return nil, fmt.Errorf("%s is not one of %s", record.Text(v), record.Text(decl.Enum))
+		allowed := make([]string, len(decl.Enum))
+		for i, e := range decl.Enum {
+			allowed[i] = quoteIfString(e)
+		}
+		return nil, fmt.Errorf("expected %s, got %s", render.Or(allowed), quoteIfString(v))
 	}
 	return v, nil
+}
+
+func quoteIfString(v any) string {
+	if s, ok := v.(string); ok {
+		return strconv.Quote(s)
+	}
+	return record.Text(v)
 }
 
 // matchesPattern reports whether a string matches a regular expression. An empty

@@ -12,6 +12,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -605,7 +606,7 @@ func (x *step) handleTaskDeadline(t *Task) {
 		x.emit(events.TaskRefused, events.Happening{State: t.Path, Worker: t.Worker, Reason: "the task timed out and its worker did not stop it"})
 		if t.Runs == events.RunsRepeatable {
 			x.finishAttempt(t, events.Result{Outcome: events.TimedOut, Error: &events.TaskError{Code: events.CodeTimeout,
-				Message: "the task exceeded its timeout"}}, nil)
+				Message: "the task exceeded its timeout of " + render.Duration(x.taskActivity(t).Timeout.D())}}, nil)
 			return
 		}
 		x.abandonAttempt(t, "the task timed out and its worker did not stop it")

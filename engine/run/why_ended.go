@@ -90,6 +90,9 @@ func (x *step) alreadyEndedText() string {
 	return "the run has already ended (it " + render.Outcome(x.s.Outcome) + ")"
 }
 
+// selfDescribingErrors are the codes of the errors whose message states the outcome.
+var selfDescribingErrors = []string{"rejected", "expired", "analysis_failed", "analysis_inconclusive"}
+
 // Explain returns what a run is waiting for or, if it has ended, how it ended.
 func Explain(d Definitions, s *State, records, now int64) events.WhyView {
 	v := events.WhyView{Run: View(s, records)}
@@ -102,11 +105,11 @@ func Explain(d Definitions, s *State, records, now int64) events.WhyView {
 	v.Short = render.End(s.Outcome, *v.Run.End)
 	for _, p := range s.Path {
 		line := p.State
-		if p.Outcome != "" {
+		if p.Outcome != "" && (p.Error == nil || !slices.Contains(selfDescribingErrors, p.Error.Code)) {
 			line += " " + render.Outcome(p.Outcome)
 		}
 		if p.Error != nil {
-			line += ": " + p.Error.Message
+			line += ": " + strings.Replace(p.Error.Message, "\n", ": ", 1) // a command's output follows the first line
 		}
 		if p.Skips > 0 {
 			line += " (" + render.Count(p.Skips, "member") + " skipped because of a hold, freeze or deployment window)"

@@ -37,7 +37,7 @@ func End(outcome string, e events.EndReason) string {
 	case outcome == events.Succeeded && e.Message == "":
 		return text + ", but " + caveats
 	}
-	return text + " (" + caveats + ")"
+	return strings.TrimSuffix(text, ".") + "; also, " + caveats
 }
 
 // Caveats describes what the outcome of a run does not show, such as "eu and us were
@@ -67,6 +67,8 @@ func endCause(outcome string, e events.EndReason) string {
 		return label + optional(" by ", e.By, "") + detail(e.Message)
 	case e.Cause == events.EndedByState:
 		return label + " in " + e.State + detail(cmp.Or(e.Message, "the state "+Outcome(e.Outcome)))
+	case e.Cause == events.EndedByExpiry && e.Code == events.Expired:
+		return label + optional(" in ", e.State, "") + ": the approval was not given in time"
 	case e.Message == "" && outcome != events.Succeeded:
 		return label + optional(" in state ", e.State, "")
 	}

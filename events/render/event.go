@@ -82,6 +82,9 @@ func taskEvent(eventType string, h *events.Happening, c Clock) string {
 	case events.TaskStarted:
 		return "Started " + task + optional(" on ", h.Worker, "")
 	case events.TaskFinished:
+		if h.Outcome == events.Cancelled && h.Attempt == 1 && h.Worker == "" && h.DurationMs == 0 {
+			return Capitalize(task) + " was canceled before it started" + detail(errorMessage(h))
+		}
 		return Capitalize(task) + " " + Outcome(h.Outcome) + elapsed(h) + detail(errorMessage(h))
 	case events.TaskRetrying:
 		return "Retrying " + task + c.phrase(" at ", h.At) + detail(cmp.Or(errorMessage(h), h.Reason))
@@ -139,7 +142,7 @@ func decided(h *events.Happening, c Clock) string {
 		text += fmt.Sprintf(" (%d of %d)", taken, needed)
 	}
 	text += detail(h.Comment)
-	if len(h.Missing) == 0 || h.Decision == events.Reject || counted && len(h.Missing) == 1 && taken < needed {
+	if len(h.Missing) == 0 || h.Decision == events.Reject || h.Decision == events.RequestChanges || counted && len(h.Missing) == 1 && taken < needed {
 		return text
 	}
 	return Sentence(text) + " Not approved yet" + detail(joinClauses(h.Missing))
@@ -183,7 +186,7 @@ func environmentEvent(eventType string, h *events.Happening, c Clock) string {
 		if isFlag {
 			return "The " + rollout(h.Environment) + " is on hold" + c.phrase(" until ", h.Deadline) + detail(reason)
 		}
-		return "Waiting for " + target + " to open" + c.phrase(" at ", h.Deadline) + detail(reason)
+		return "Waiting for " + target + " to open" + c.when(h.Deadline) + detail(reason)
 	case events.EnvironmentOpened:
 		if isFlag {
 			return "The " + rollout(h.Environment) + " can continue"
@@ -204,7 +207,10 @@ func deploymentEvent(eventType string, h *events.Happening, _ Clock) string {
 	artifact := events.ShortArtifact(h.Artifact)
 	switch eventType {
 	case events.EnvironmentDeployed:
-		return "Deployed " + optional("", artifact, " ") + "to " + h.Environment + optional(" at ", h.URL, "")
+		if h.Artifact == "" {
+			return "Stopped the application in " + h.Environment
+		}
+		return "Deployed " + artifact + " to " + h.Environment + optional(" at ", h.URL, "")
 	case events.DeploymentStep:
 		return Capitalize(rollout(h.Environment)) + detail(h.Reason)
 	case events.DeploymentJudged:
@@ -268,7 +274,7 @@ func serverEvent(eventType string, h *events.Happening, _ Clock) string {
 	case events.ClockStepped:
 		return "Clock problem" + detail(h.Reason)
 	case events.Notification:
-		return "Notified " + h.Channel + detail(h.Text)
+		return "Notifying " + h.Channel + detail(h.Text)
 	case events.NotificationCollected:
 		return "Added to the next digest for " + h.Channel
 	case events.NotificationFailed:

@@ -107,6 +107,7 @@ var exampleEnds = []struct {
 	{events.Succeeded, events.EndReason{Cause: events.EndedInState, Skipped: []events.SkippedMembers{{State: "rollout", Count: 1, Members: []string{"eu"}}}}},
 	{events.Succeeded, events.EndReason{Cause: events.EndedInState, Message: "released 1.4", Skipped: []events.SkippedMembers{{State: "rollout", Count: 4, Members: []string{"eu", "us"}}}}},
 	{events.Succeeded, events.EndReason{Cause: events.EndedInState, FailedFinally: []events.FailedTask{{Task: "finally.1", Outcome: events.TimedOut}}}},
+	{events.Expired, events.EndReason{Cause: events.EndedByExpiry, State: "approve", Code: "expired", Message: "the approval request expired"}},
 	{events.Superseded, events.EndReason{Cause: events.EndedByNewerRun, Message: "the newer run k3f9 has the same concurrency key, shop"}},
 }
 

@@ -15,16 +15,29 @@ type Clock struct {
 
 // Time returns t with its time zone, such as "14:05:30 UTC" or "Dec 18, 2026 09:00 CET".
 func (c Clock) Time(t time.Time) string {
-	location := cmp.Or(c.Location, time.UTC)
-	t = t.In(location)
+	t = t.In(cmp.Or(c.Location, time.UTC))
 	layout := "15:04 MST"
 	if t.Second() != 0 {
 		layout = "15:04:05 MST"
 	}
-	if t.Format(time.DateOnly) != c.Now.In(location).Format(time.DateOnly) {
+	if !c.isToday(t) {
 		layout = "Jan 2, 2006 " + layout
 	}
 	return t.Format(layout)
+}
+
+// when returns " at " and a time of the reader's day, " on " and a time of another day,
+// or nothing if t is nil.
+func (c Clock) when(t *time.Time) string {
+	if t != nil && !c.isToday(*t) {
+		return c.phrase(" on ", t)
+	}
+	return c.phrase(" at ", t)
+}
+
+func (c Clock) isToday(t time.Time) bool {
+	location := cmp.Or(c.Location, time.UTC)
+	return t.In(location).Format(time.DateOnly) == c.Now.In(location).Format(time.DateOnly)
 }
 
 // phrase returns prefix and the time, or nothing if t is nil.

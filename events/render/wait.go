@@ -67,7 +67,7 @@ func describeWait(w *events.WaitReason, c Clock) []string {
 	case events.WaitLock:
 		return append([]string{"Waiting for the lock on " + target}, describeQueue(w, c)...)
 	case events.WaitWindow:
-		headline = "Waiting for " + target + " to open" + c.phrase(" at ", w.Until)
+		headline = "Waiting for " + target + " to open" + c.when(w.Until)
 		if w.Closure == nil {
 			return []string{headline}
 		}
@@ -192,7 +192,7 @@ func timerHeadline(w *events.WaitReason, c Clock) string {
 	case w.Code == events.WaitCodeWave:
 		return fmt.Sprintf("Wave %d is complete, and the next one starts", w.Wave) + c.phrase(" at ", w.Until)
 	case w.Rollout != nil:
-		return "Pausing" + inStep(w.Rollout) + c.phrase(" until ", w.Until)
+		return "Waiting" + inStep(w.Rollout) + c.phrase(" until ", w.Until)
 	}
 	return "Waiting" + c.phrase(" until ", w.Until)
 }
@@ -239,7 +239,7 @@ func Closure(c events.Closure) string {
 	case events.ClosedByHold:
 		return c.By + " put it on hold" + optional(" (", c.Reason, ")")
 	case events.ClosedByWindow:
-		return "deployments are allowed only " + c.Reason
+		return "it is outside its deployment windows (" + c.Reason + ")"
 	case events.ClosedByInvalid:
 		return "its deployment windows are invalid (" + c.Reason + ")"
 	}

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workers/internal/address"
 )
 
@@ -60,7 +61,7 @@ func (g *guard) dial(ctx context.Context, network, address string, ports ...stri
 	}
 	inside := g.allowsPrivate(host, port)
 	if !inside && !slices.Contains(ports, port) {
-		return nil, &deniedError{fmt.Sprintf("port %s of %s is not one of %s; %s", port, host, strings.Join(ports, ", "), allowHint)}
+		return nil, &deniedError{fmt.Sprintf("port %s of %s is not allowed, only %s; %s", port, host, render.Or(ports), allowHint)}
 	}
 	d := &net.Dialer{Timeout: 10 * time.Second, Control: func(_, address string, _ syscall.RawConn) error {
 		return checkAddress(address, inside)

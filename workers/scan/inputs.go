@@ -45,7 +45,7 @@ func (in inputs) validate() error {
 	}
 	for _, name := range in.Config {
 		if _, ok := adapters[name]; !ok {
-			return kind.Fail(kind.BadInputs, "input \"config\" contains %q; it must list tools that may read settings from the checkout: %s", sanitizeLine(name), known)
+			return kind.Fail(kind.BadInputs, "input \"config\" contains unknown tool %q; use %s", sanitizeLine(name), known)
 		}
 	}
 	return nil

@@ -26,6 +26,12 @@ func (s *Service) createRun(ctx context.Context, who Principal, req events.Start
 		if missing := run.MissingSecrets(wf, inputs); len(missing) > 0 {
 			return nil, missingSecretsError("workflow "+req.Workflow+" requires secret inputs", missing)
 		}
+		if problems := SecretInputErrors(wf, inputs); len(problems) > 0 {
+			if cat := s.o.Definitions.Current(); cat.Permits(s.principalRoles(who, cat), workflows.ActRunStart, workflows.RunOf(wf)) {
+				problems = append(problems, plainInputErrors(wf, inputs)...)
+			}
+			return nil, invalidInputsError(wf, problems)
+		}
 		hidden, err := s.maskSecretInputs(ctx, who, workflows.ActRunStart, start.Run, wf, start.Inputs)
 		if err != nil {
 			return nil, err

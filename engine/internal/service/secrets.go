@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -27,8 +28,7 @@ const (
 // values only if the principal may do the action.
 func (s *Service) maskSecretInputs(ctx context.Context, who Principal, action, id string, wf *workflows.Workflow, inputs record.Values) (record.Values, error) {
 	if problems := SecretInputErrors(wf, inputs); len(problems) > 0 {
-		invalid := events.InputErrors{Workflow: wf.Metadata.Name, Errors: problems}
-		return nil, &answerError{withResult(events.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: invalid.Error()}, invalid)}
+		return nil, invalidInputsError(wf, problems)
 	}
 	hidden, values, err := run.HideSecrets(wf, inputs, func(input, value string) string { return s.o.Secrets.Mask(id, input, value) })
 	if err != nil {
@@ -43,6 +43,25 @@ func (s *Service) maskSecretInputs(ctx context.Context, who Principal, action, i
 		}
 	}
 	return hidden, nil
+}
+
+// invalidInputsError returns the error for a request with invalid inputs.
+func invalidInputsError(wf *workflows.Workflow, problems []events.InputError) error {
+	invalid := events.InputErrors{Workflow: wf.Metadata.Name, Errors: problems}
+	return &answerError{withResult(events.Answer{Status: events.StatusError, Code: events.CodeInvalid, Reason: invalid.Error()}, invalid)}
+}
+
+// plainInputErrors returns the problems with the inputs that are not secret.
+func plainInputErrors(wf *workflows.Workflow, inputs record.Values) []events.InputError {
+	_, err := run.ReadInputs(wf, inputs, true)
+	invalid, ok := errors.AsType[*events.InputErrors](err)
+	if !ok {
+		return nil
+	}
+	return slices.DeleteFunc(invalid.Errors, func(e events.InputError) bool {
+		decl := wf.Spec.Inputs[e.Input]
+		return decl != nil && decl.Secret
+	})
 }
 
 // missingSecretsError returns the error for a request that lacks secret inputs. It
