@@ -372,6 +372,9 @@ func (p *scriptPlayer) endChild(path string, named map[string]string) {
 		if o := named["outcome"]; o != "" {
 			end.Outcome, end.Outputs = o, nil
 		}
+		if message := named["error"]; message != "" {
+			end.Error = &events.TaskError{Code: end.Outcome, Message: message}
+		}
 		p.applyAndPrint(record.Input{ID: "ended:" + t.ID, Kind: record.InChildEnded, By: "run:" + t.Child, Child: end})
 		return
 	}
