@@ -39,6 +39,9 @@ func (x *step) handleDecision(d *events.Decide) {
 	}
 	if reason != "" {
 		x.rejectCommand(events.ApprovalRefused, code, reason)
+		if why, text := x.checkEligibility(a, x.in.By, roles, x.authorsKnown()); text == reason && (why == events.CannotAuthor || why == events.CannotStarter) {
+			x.out.Answer.Reason = x.in.By + " cannot decide on this approval: " + reason // the reason alone does not read as a denial
+		}
 		return
 	}
 	vote := Decision{ID: d.ID, User: x.in.By, Roles: roles, Decision: d.Decision, Comment: d.Comment, At: x.now, Via: d.Via, Content: a.Content}
@@ -113,10 +116,10 @@ func (x *step) checkDecisionAllowed(a *Approval, d *events.Decide, roles, delega
 		return events.CodeInvalid, fmt.Sprintf("unknown decision %q", d.Decision)
 	}
 	if hasPrevious && previous.Decision == events.Delegate {
-		return events.CodeConflict, fmt.Sprintf("%s delegated the decision to %s; withdraw the delegation to decide yourself", who, previous.To)
+		return events.CodeConflict, fmt.Sprintf("%s has already delegated the decision to %s; withdraw that delegation first", who, previous.To)
 	}
 	if len(roles) == 0 && x.in.Admin {
-		return events.CodeDenied, fmt.Sprintf("%s is an administrator credential, which can decide only as a user who has a role; add the identity penstock:%s to a user in Roles", who, x.credential)
+		return events.CodeDenied, x.unnamedAdministratorText("decide")
 	}
 	if why := x.ineligibleReason(a, who, roles); why != "" {
 		return events.CodeDenied, why
@@ -288,4 +291,10 @@ func quorumRoles(quorum []*workflows.Seat) string {
 		roles = append(roles, seat.Role)
 	}
 	return render.Or(roles)
+}
+
+// unnamedAdministratorText is the reason for denying a decision or review to an
+// administrator credential that belongs to no user with a role.
+func (x *step) unnamedAdministratorText(verb string) string {
+	return fmt.Sprintf("%s is an administrator credential, which can %s only as a user who has a role; add the identity penstock:%s to a user in Roles", x.in.By, verb, x.credential)
 }

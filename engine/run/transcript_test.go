@@ -228,6 +228,11 @@ func (p *scriptPlayer) runCommand(line []string) {
 		for _, r := range p.waitReasons() {
 			p.printWaitReason(r)
 		}
+	case "ended":
+		why := run.Explain(p.defs, p.state, int64(len(p.records)), p.clock)
+		for _, line := range append([]string{why.Short}, why.Ended...) {
+			fmt.Fprintf(&p.out, "  %s\n", line)
+		}
 	case "explain":
 		n, _ := strconv.Atoi(arg(0))
 		p.printRecordExplanation(n)
@@ -366,6 +371,9 @@ func (p *scriptPlayer) endChild(path string, named map[string]string) {
 		end := &record.ChildEnded{Run: t.Child, Task: t.ID, Outcome: events.Succeeded, Outputs: parseValues(named, "outcome")}
 		if o := named["outcome"]; o != "" {
 			end.Outcome, end.Outputs = o, nil
+		}
+		if message := named["error"]; message != "" {
+			end.Error = &events.TaskError{Code: end.Outcome, Message: message}
 		}
 		p.applyAndPrint(record.Input{ID: "ended:" + t.ID, Kind: record.InChildEnded, By: "run:" + t.Child, Child: end})
 		return
