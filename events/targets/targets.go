@@ -44,6 +44,14 @@ func Output(kind string) (why, hint string) {
 	return fmt.Sprintf("workers cannot read application output on the %s target", kind), hint
 }
 
+// OutputWithSettings is like Output, but also considers the target's settings.
+func OutputWithSettings(kind string, settings map[string]any) (why, hint string) {
+	if kind == "docker" && hasSetting(settings, "compose") {
+		return "workers cannot read the output of a Docker Compose stack", "use docker logs on the Docker host"
+	}
+	return Output(kind)
+}
+
 func hasSetting(settings map[string]any, key string) bool {
 	switch v := settings[key].(type) {
 	case nil:

@@ -89,3 +89,14 @@ func TestArtifact(t *testing.T) {
 		}
 	}
 }
+
+func TestOutputWithSettings(t *testing.T) {
+	for _, stack := range []settings{oneService, {"compose": []any{"/srv/compose.yaml"}}} {
+		if why, hint := targets.OutputWithSettings("docker", stack); why == "" || !strings.Contains(hint, "docker logs") {
+			t.Errorf("%v: %q, %q", stack, why, hint)
+		}
+	}
+	if why, _ := targets.OutputWithSettings("docker", nil); why != "" {
+		t.Error(why)
+	}
+}
