@@ -26,17 +26,20 @@ import (
 
 // Labels that docker compose sets on the resources it creates.
 const (
-	labelProject = "com.docker.compose.project"
-	labelService = "com.docker.compose.service"
+	labelProject     = "com.docker.compose.project"
+	labelService     = "com.docker.compose.service"
+	labelVolume      = "com.docker.compose.volume"
+	labelWorkingDir  = "com.docker.compose.project.working_dir"
+	labelConfigFiles = "com.docker.compose.project.config_files"
 )
 
 // composeStack is an environment whose containers are managed by docker compose. It
 // has no supervisor: the worker performs the deployment, and labels on the Docker
 // host record the outcome for the next worker.
-type composeStack struct{ *dockerHost }
-
-// projectName returns the stack's Compose project name, which cannot contain dots.
-func (s *composeStack) projectName() string { return strings.ReplaceAll(s.resourceName(), ".", "") }
+type composeStack struct {
+	*dockerHost
+	project string // the Compose project; "" until it is found or chosen
+}
 
 func (s *dockerHost) connect(ctx context.Context) error {
 	s.mu.Lock()
@@ -50,7 +53,7 @@ func (s *dockerHost) connect(ctx context.Context) error {
 // Deploy implements deploy.Driver.
 func (s *composeStack) Deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
 	began := time.Now()
-	if why, hint := targets.Strategy("docker", map[string]any{"compose": s.config.Compose}, r.Strategy); r.Undo == "" && why != "" {
+	if why, hint := targets.Strategy("docker", map[string]any{"compose": s.config.Compose.mainFile()}, r.Strategy); r.Undo == "" && why != "" {
 		return driver.Untouched(ctx, &deploy.Failure{Code: "invalid_strategy", Message: fmt.Sprintf("environment %q: %s; %s", r.Environment, why, hint)})
 	}
 	if err := s.connect(ctx); err != nil {
@@ -67,16 +70,8 @@ func (s *composeStack) Deploy(ctx context.Context, r deploy.Request, from worker
 		return s.Settle(ctx, r, to)
 	}
 	c := &stackDeployment{composeStack: s, request: r, artifacts: from, reporter: to}
-	if c.previous, err = s.liveServices(ctx); err == nil {
-		c.kept, err = c.findKeptServices(ctx)
-	}
-	if err == nil {
-		err = c.planServices()
-	}
-	if err != nil {
-		return driver.Untouched(ctx, err)
-	}
-	if err := s.checkTargetUnchanged(ctx); err != nil && !r.Removes() {
+	wasStopped := len(marks) > 0 && marks[len(marks)-1].operation == operationRemove
+	if err := c.prepare(ctx, wasStopped); err != nil {
 		return driver.Untouched(ctx, err)
 	}
 	if err := s.saveAttempt(ctx, c.record); errors.Is(err, errStale) {
@@ -153,7 +148,8 @@ func (s *composeStack) Settle(ctx context.Context, r deploy.Request, to deploy.R
 	}
 	containers, err := s.deployedContainers(ctx)
 	all, allErr := s.allContainers(ctx)
-	if err := errors.Join(err, allErr); err != nil {
+	released, releasedErr := s.releaseContainers(ctx)
+	if err := errors.Join(err, allErr, releasedErr); err != nil {
 		return driver.Unknown(ctx, "target_unavailable", err.Error())
 	}
 	own, running := 0, 0
@@ -165,8 +161,13 @@ func (s *composeStack) Settle(ctx context.Context, r deploy.Request, to deploy.R
 			running++
 		}
 	}
-	n, served := len(containers), m.affectedTraffic(containers)
+	n, served := len(containers), m.affectedTraffic(released)
 	complete, unchanged := m.checkProgress(containers)
+	for _, x := range released {
+		own := x.Config.Labels[labelAttempt] == r.Attempt
+		complete = complete && (own || !slices.Contains(m.plan.Followers, x.Config.Labels[labelService]))
+		unchanged = unchanged && !own
+	}
 	done := events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": "", "previous": m.previous, "instances": n, "url": s.serviceURL(containers), "durationMs": 0}}
 	switch {
 	case m.operation == operationNone:
@@ -182,7 +183,10 @@ func (s *composeStack) Settle(ctx context.Context, r deploy.Request, to deploy.R
 				attempts[service] = r.Attempt
 			}
 		}
-		if err = c.waitHealthy(ctx, attempts, s.effectiveSettings(r)); err == nil {
+		for _, service := range m.plan.Followers {
+			attempts[service] = r.Attempt
+		}
+		if err = c.waitHealthy(ctx, attempts, nil, s.effectiveSettings(r)); err == nil {
 			done.Outputs["artifact"] = m.artifact
 			return done
 		}
@@ -195,7 +199,11 @@ func (s *composeStack) Settle(ctx context.Context, r deploy.Request, to deploy.R
 // allContainers returns all containers of the stack, those of deployed services
 // first.
 func (s *composeStack) allContainers(ctx context.Context) ([]container.InspectResponse, error) {
-	list, err := s.engine.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: client.Filters{}.Add("label", labelProject+"="+s.projectName())})
+	project, err := s.findProject(ctx)
+	if project == "" {
+		return nil, err
+	}
+	list, err := s.engine.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: client.Filters{}.Add("label", labelProject+"="+project)})
 	if err != nil {
 		return nil, err
 	}
@@ -217,10 +225,32 @@ func (s *composeStack) allContainers(ctx context.Context) ([]container.InspectRe
 	return all, nil
 }
 
-// isDeployed reports whether a container belongs to a service that this installation
-// deployed.
+// serviceContainers returns the stack's containers, except those of docker compose run.
+func (s *composeStack) serviceContainers(ctx context.Context) ([]container.InspectResponse, error) {
+	all, err := s.allContainers(ctx)
+	return slices.DeleteFunc(all, func(x container.InspectResponse) bool { return x.Config.Labels[labelOneOff] == "True" }), err
+}
+
+// isDeployed reports whether a container belongs to a service that the target names
+// and this environment deployed.
 func (s *composeStack) isDeployed(x container.InspectResponse) bool {
-	return x.Config.Labels[labelRole] == roleStack && x.Config.Labels[labelInstallation] == s.installation
+	return x.Config.Labels[labelRole] == roleStack && s.hasRelease(x)
+}
+
+// hasRelease reports whether a container belongs to a deployed service, or to one of
+// its followers or jobs.
+func (s *composeStack) hasRelease(x container.InspectResponse) bool {
+	labels := x.Config.Labels
+	return slices.Contains([]string{roleStack, roleFollower, roleJob}, labels[labelRole]) && scopeFromLabels(labels) == s.envScope
+}
+
+// releaseContainers returns the containers of the deployed services and their
+// followers, without jobs.
+func (s *composeStack) releaseContainers(ctx context.Context) ([]container.InspectResponse, error) {
+	all, err := s.allContainers(ctx)
+	return slices.DeleteFunc(all, func(x container.InspectResponse) bool {
+		return !s.hasRelease(x) || x.Config.Labels[labelRole] == roleJob
+	}), err
 }
 
 // deployedContainers returns the containers of the deployed services.
@@ -233,7 +263,7 @@ func (s *composeStack) deployedContainers(ctx context.Context) ([]container.Insp
 // gone. It keeps the volumes.
 func (s *composeStack) tearDown(ctx context.Context) error {
 	all, err := s.allContainers(ctx)
-	if err != nil {
+	if err != nil || s.project == "" {
 		return err
 	}
 	for _, x := range all {
@@ -241,7 +271,7 @@ func (s *composeStack) tearDown(ctx context.Context) error {
 			return err
 		}
 	}
-	networks, err := s.engine.NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("label", labelProject+"="+s.projectName())})
+	networks, err := s.engine.NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("label", labelProject+"="+s.project)})
 	if err != nil {
 		return err
 	}
@@ -275,19 +305,28 @@ func (s *composeStack) serviceURL(containers []container.InspectResponse) string
 	return ""
 }
 
-// Status returns the state of the deployed services.
+// Status returns the state of the deployed services and their followers.
 func (s *composeStack) Status(ctx context.Context, r deploy.Request) (local.State, error) {
 	state := local.State{Environment: r.Environment}
 	if err := s.connect(ctx); err != nil {
 		return state, err
 	}
-	containers, err := s.deployedContainers(ctx)
-	group := local.GroupStatus{Weight: 100}
-	if labels := servicesFromContainers(containers).newestLabels(); labels != nil {
-		state.Live = &local.Live{Artifact: recordFromLabels(labels).artifact, Run: labels[labelRun], Attempt: labels[labelAttempt]}
+	containers, err := s.releaseContainers(ctx)
+	group, present := local.GroupStatus{Weight: 100}, servicesFromContainers(containers)
+	deployed := maps.Clone(present)
+	maps.DeleteFunc(deployed, func(_ string, d deployedService) bool { return d.labels[labelRole] != roleStack })
+	if labels := deployed.newestLabels(); labels != nil {
+		record := recordFromLabels(labels)
+		state.Live = &local.Live{Artifact: record.artifact, Run: labels[labelRun], Attempt: labels[labelAttempt]}
+		for _, service := range record.plan.Followers {
+			if _, ok := present[service]; !ok {
+				group.Instances = append(group.Instances, local.InstanceStatus{Name: service})
+			}
+		}
 	}
-	for _, x := range containers {
-		group.Instances = append(group.Instances, local.InstanceStatus{Name: x.Name, Running: x.State.Running, Idle: x.State.Health != nil && x.State.Health.Status == container.Unhealthy})
+	for _, x := range slices.DeleteFunc(containers, s.hasCompleted) {
+		group.Instances = append(group.Instances, local.InstanceStatus{Name: x.Name, Running: x.State.Running && !x.State.Restarting,
+			Idle: x.State.Health != nil && x.State.Health.Status == container.Unhealthy})
 	}
 	state.Groups = []local.GroupStatus{group}
 	return state, err

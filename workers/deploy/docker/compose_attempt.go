@@ -29,10 +29,14 @@ type attemptRecord struct {
 
 // servicePlan lists the services that an attempt changes.
 type servicePlan struct {
-	Replaces []string          `json:"replaces,omitempty"`
-	Drops    []string          `json:"drops,omitempty"`
-	Keeps    []string          `json:"keeps,omitempty"`  // the services of kept artifacts; their containers are not touched
-	Before   map[string]string `json:"before,omitempty"` // by service, the short ID of a container from before the attempt
+	Replaces  []string          `json:"replaces,omitempty"`
+	Drops     []string          `json:"drops,omitempty"`
+	Keeps     []string          `json:"keeps,omitempty"`     // the services of kept artifacts; their containers are not touched
+	Before    map[string]string `json:"before,omitempty"`    // by service, the short ID of a container from before the attempt
+	Followers []string          `json:"followers,omitempty"` // the long-running services that get the images of Replaces
+	// Inherited means that the stack had containers but no release before the attempt.
+	Inherited bool                      `json:"inherited,omitempty"`
+	Adopts    map[string]adoptedService `json:"adopts,omitempty"`
 }
 
 // The operations of an attempt.
@@ -50,9 +54,12 @@ const (
 	labelPlan         = "penstock.plan"
 	labelPrimary      = "penstock.primary" // the artifact of the attempt; a container has its own in labelArtifact
 	labelArtifactName = "penstock.name"
+	labelLeader       = "penstock.leader" // on a follower or job: the service whose image it gets
 
-	roleAttempt = "attempt"
-	roleStack   = "stack"
+	roleAttempt  = "attempt"
+	roleStack    = "stack"    // a service that the target names
+	roleFollower = "follower" // a service with the same image
+	roleJob      = "job"      // a follower that runs to completion before other services start
 )
 
 func (m attemptRecord) addToLabels(labels map[string]string) map[string]string {

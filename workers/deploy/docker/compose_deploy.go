@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -42,7 +41,52 @@ type stackDeployment struct {
 	artifacts         workers.Artifacts
 	reporter          deploy.Reporter
 	composeCommand    []string // docker compose, or docker-compose
-	fileServices      []string // all services in the Compose file
+	files             []string // the Compose files, in order
+	model             composeModel
+	leaders           map[string]string           // see findLeaders
+	before            []container.InspectResponse // the containers of the stack's services before the attempt
+}
+
+// prepare selects the project and plans the attempt. It changes no container.
+func (c *stackDeployment) prepare(ctx context.Context, wasStopped bool) (err error) {
+	if !c.request.Removes() {
+		requested, err := c.config.requestedServices(c.request)
+		if err == nil {
+			err = c.checkTargetUnchanged(ctx)
+		}
+		if err == nil {
+			err = c.loadModel(ctx)
+		}
+		if err == nil {
+			err = c.checkServicesExist(requested.withoutArtifacts(c.request.Keep))
+		}
+		if err == nil {
+			err = c.selectProject(ctx, wasStopped)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if c.before, err = c.serviceContainers(ctx); err != nil {
+		return err
+	}
+	if c.previous, err = c.liveServices(ctx); err != nil {
+		return err
+	}
+	if c.kept, err = c.findKeptServices(ctx); err != nil {
+		return err
+	}
+	return c.planServices(ctx)
+}
+
+// checkServicesExist returns an error if the Compose files lack one of the services.
+func (c *stackDeployment) checkServicesExist(services serviceSet) error {
+	for _, service := range slices.Sorted(maps.Keys(services)) {
+		if _, ok := c.model.Services[service]; !ok {
+			return invalidTargetf("%s has no service %q; available services: %s", c.config.Compose.mainFile(), service, strings.Join(slices.Sorted(maps.Keys(c.model.Services)), ", "))
+		}
+	}
+	return nil
 }
 
 // execute performs the deployment. Afterward the stack runs the desired services or
@@ -58,19 +102,22 @@ func (c *stackDeployment) execute(ctx context.Context) events.Result {
 	case c.previous.withoutArtifacts(r.Keep).findByArtifact(r.Undo) == "":
 		return driver.Untouched(ctx, &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s is live instead of %s, which was to be rolled back; check the environment and resolve this manually", c.previous.version(), events.ShortArtifact(r.Undo))})
 	}
+	if r.Removes() && r.Action == "" && recordFromLabels(c.previous.newestLabels()).plan.Inherited {
+		return c.restoreInheritedStack(ctx, done)
+	}
 	if r.Removes() {
 		return c.removeStack(ctx, done)
 	}
 	if err := c.validateAndPull(ctx); err != nil {
 		return driver.Untouched(ctx, err)
 	}
-	err := c.reconcile(ctx, c.desired, r.Artifact, r.Run)
+	err := c.reconcile(ctx, c.desired, r.Artifact, r.Run, r.Undo != "" || r.Redeploy != "")
 	if err = cmp.Or(err, ctx.Err()); err == nil {
 		return done
 	}
 	served := false
 	result := driver.Back(ctx, c.reporter, err, deploy.UndoTime+time.Duration(c.effectiveSettings(r).HealthTimeout), func(ctx context.Context) error {
-		containers, err := c.deployedContainers(ctx)
+		containers, err := c.releaseContainers(ctx)
 		if err != nil {
 			return err
 		}
@@ -86,6 +133,16 @@ func (c *stackDeployment) removeStack(ctx context.Context, done events.Result) e
 		return driver.Untouched(ctx, ctx.Err())
 	}
 	ctx = context.WithoutCancel(ctx)
+	if c.request.Action == "" && len(c.previous) == 0 {
+		projects, err := c.listProjects(ctx)
+		if err != nil {
+			return driver.Untouched(ctx, err)
+		}
+		if projects[c.project].adopted {
+			c.reporter.Note("nothing to roll back: the containers of Compose project " + c.project + " were not deployed by Penstock")
+			return done
+		}
+	}
 	err := c.tearDown(ctx)
 	switch {
 	case err == nil:
@@ -96,11 +153,24 @@ func (c *stackDeployment) removeStack(ctx context.Context, done events.Result) e
 	return driver.WithServed(driver.Unknown(ctx, "undo_failed", fmt.Sprintf("%v; the stack was partly removed; check the environment before the next deployment", err)), true)
 }
 
+// restoreInheritedStack rolls back the first deployment to a stack that was started
+// outside Penstock.
+func (c *stackDeployment) restoreInheritedStack(ctx context.Context, done events.Result) events.Result {
+	if err := c.loadModel(ctx); err != nil {
+		return driver.Untouched(ctx, err)
+	}
+	if err := c.reconcile(ctx, nil, c.request.Undo, c.request.Run, true); err != nil {
+		return driver.WithServed(driver.Unknown(ctx, "undo_failed", fmt.Sprintf("cannot restore the stack that ran before the first deployment: %v; check the environment before the next deployment", err)), true)
+	}
+	c.reporter.Note("restored the stack that ran before the first deployment")
+	return done
+}
+
 // restorePrevious restores the services that ran before the attempt.
 func (c *stackDeployment) restorePrevious(ctx context.Context) error {
-	if len(c.previous)+len(c.kept) > 0 {
+	if len(c.previous)+len(c.kept) > 0 || c.record.plan.Inherited {
 		labels := c.previous.newestLabels()
-		return c.reconcile(ctx, c.previous, recordFromLabels(labels).artifact, labels[labelRun])
+		return c.reconcile(ctx, c.previous, cmp.Or(recordFromLabels(labels).artifact, c.request.Artifact), labels[labelRun], true)
 	}
 	if err := c.checkFence(ctx, c.record.fence); err != nil {
 		return err
@@ -108,26 +178,11 @@ func (c *stackDeployment) restorePrevious(ctx context.Context) error {
 	return c.tearDown(ctx)
 }
 
-// validateAndPull validates the Compose file and fetches the images. It changes no
-// container.
+// validateAndPull checks that the desired services exist and fetches their images. It
+// changes no container.
 func (c *stackDeployment) validateAndPull(ctx context.Context) error {
-	for name := range c.request.Secrets {
-		if _, ok := c.request.Values[name]; !ok {
-			return &deploy.Failure{Code: "secret_unavailable", Message: fmt.Sprintf("cannot read secret %s, which the stack may need", name), Retryable: true}
-		}
-	}
-	if err := c.findComposeCommand(ctx); err != nil {
+	if err := c.checkServicesExist(c.desired); err != nil {
 		return err
-	}
-	var out strings.Builder
-	if err := c.runCompose(ctx, c.request, &out, "config", "--services"); err != nil {
-		return err
-	}
-	c.fileServices = strings.Fields(out.String())
-	for _, service := range slices.Sorted(maps.Keys(c.desired)) {
-		if !slices.Contains(c.fileServices, service) {
-			return &deploy.Failure{Code: "invalid_target", Message: fmt.Sprintf("%s has no service %q; available services: %s", c.config.Compose, service, strings.Join(c.fileServices, ", "))}
-		}
 	}
 	for _, service := range c.record.plan.Replaces {
 		s, r := c.desired[service], c.request
@@ -150,7 +205,7 @@ func (c *stackDeployment) validateAndPull(ctx context.Context) error {
 // findComposeCommand selects the docker compose plugin, or else the standalone
 // docker-compose.
 func (c *stackDeployment) findComposeCommand(ctx context.Context) error {
-	dir := filepath.Dir(c.config.Compose)
+	dir := filepath.Dir(c.config.Compose.mainFile())
 	if _, err := os.Stat(dir); err != nil {
 		return &deploy.Failure{Code: "invalid_target", Message: "cannot find the Compose file on the worker: " + err.Error()}
 	}
@@ -165,9 +220,32 @@ func (c *stackDeployment) findComposeCommand(ctx context.Context) error {
 	return nil
 }
 
-// runCompose runs docker compose for the stack with the request's environment
-// variables. Secrets are passed only in the environment of that process.
-func (c *stackDeployment) runCompose(ctx context.Context, request deploy.Request, out io.Writer, args ...string) error {
+// runCompose runs docker compose for the stack's project and files.
+func (c *stackDeployment) runCompose(ctx context.Context, request deploy.Request, args ...string) error {
+	return c.runComposeCommand(ctx, request, nil, slices.Concat([]string{"-p", c.project}, c.fileArgs(c.files), args))
+}
+
+// runWithOverrides is like runCompose, with settings by service that take precedence
+// over the files.
+func (c *stackDeployment) runWithOverrides(ctx context.Context, request deploy.Request, overrides map[string]any, args []string) error {
+	if len(overrides) == 0 { // docker-compose 1 rejects a file without services
+		return c.runCompose(ctx, request, args...)
+	}
+	text, err := json.Marshal(map[string]any{"services": overrides})
+	if err != nil {
+		return err
+	}
+	file, err := writeTempComposeFile(strings.ReplaceAll(string(text), "$", "$$")) // escape variable interpolation
+	if err != nil {
+		return err
+	}
+	defer os.Remove(file)
+	return c.runCompose(ctx, request, append([]string{"-f", file}, args...)...)
+}
+
+// runComposeCommand runs docker compose with the request's environment variables.
+// Secrets are passed only in the environment of that process.
+func (c *stackDeployment) runComposeCommand(ctx context.Context, request deploy.Request, out io.Writer, args []string) error {
 	variables, err := secret.Environ(request.Environ(), request.Values)
 	if err != nil {
 		return err
@@ -180,17 +258,19 @@ func (c *stackDeployment) runCompose(ctx context.Context, request deploy.Request
 		env = append(env, name+"="+variables[name])
 	}
 	var stderr proc.Tail
-	command := slices.Concat(c.composeCommand, []string{"-p", c.projectName(), "-f", c.config.Compose}, args)
-	err = proc.Run(ctx, proc.Command{Args: command, Dir: filepath.Dir(c.config.Compose), Env: env, Stdout: out, Stderr: &stderr})
+	file := c.config.Compose.mainFile()
+	err = proc.Run(ctx, proc.Command{Args: slices.Concat(c.composeCommand, args), Dir: filepath.Dir(file), Env: env, Stdout: out, Stderr: &stderr})
 	if err != nil && ctx.Err() == nil {
-		return &deploy.Failure{Code: "compose_failed", Message: fmt.Sprintf("%s: %v: %s", c.config.Compose, err, stderr.Lines(5))}
+		return &deploy.Failure{Code: "compose_failed", Message: fmt.Sprintf("%s: %v: %s", file, err, stderr.Lines(5))}
 	}
 	return err
 }
 
-// reconcile updates the whole stack to match its Compose file and the deployed
-// services to match want, then waits until the changed services are healthy.
-func (c *stackDeployment) reconcile(ctx context.Context, want serviceSet, artifact, run string) error {
+// reconcile updates the whole stack to match its Compose files and the deployed
+// services to match want, then waits until the changed services are healthy. If want
+// was live before (redeploy), its one-time jobs do not run again, and services with
+// other images cannot fail it.
+func (c *stackDeployment) reconcile(ctx context.Context, want serviceSet, artifact, run string, redeploy bool) error {
 	if err := c.checkFence(ctx, c.record.fence); err != nil {
 		return err
 	}
@@ -200,64 +280,88 @@ func (c *stackDeployment) reconcile(ctx context.Context, want serviceSet, artifa
 		request.Artifacts = want.namedArtifacts()
 		maps.Copy(request.Artifacts, c.kept.namedArtifacts())
 	}
-	if err := c.composeUp(ctx, request, want); err != nil {
+	started := c.servicesToStart(want, redeploy)
+	if err := c.composeUp(ctx, request, want, started); err != nil {
 		return err
 	}
-	containers, err := c.deployedContainers(ctx)
+	adopted := c.adoptedServices(want)
+	if err := c.restoreAdopted(ctx, request, adopted); err != nil {
+		return err
+	}
+	containers, err := c.serviceContainers(ctx)
 	if err != nil {
 		return err
 	}
+	attempts, others := map[string]string{}, map[string]bool{}
 	for _, x := range containers {
-		if _, stays := want[x.Config.Labels[labelService]]; !stays && !c.record.keepsService(x.Config.Labels[labelService]) {
+		service := x.Config.Labels[labelService]
+		leader := cmp.Or(x.Config.Labels[labelLeader], service)
+		s, stays := want[leader]
+		isNew := !slices.ContainsFunc(c.before, func(was container.InspectResponse) bool { return was.ID == x.ID }) // a change to the Compose file also recreates it
+		switch {
+		case c.record.keepsService(leader):
+		case c.hasRelease(x) && !stays:
 			if err := c.stopAndRemove(ctx, x.ID); err != nil {
 				return err
 			}
-		}
-	}
-	now, attempts := servicesFromContainers(containers), map[string]string{}
-	for service, s := range want {
-		if c.record.keepsService(service) {
-			continue
-		}
-		if slices.Contains(c.record.plan.Replaces, service) || now[service].containerID != s.containerID { // a change to the Compose file also recreates it
+		case adopted[service].Running:
+			others[x.ID] = true
+		case !isNew || !slices.Contains(started, service):
+		case c.hasRelease(x):
 			attempts[service] = s.labels[labelAttempt]
+		case !redeploy:
+			others[x.ID] = true
 		}
 	}
-	return c.waitHealthy(ctx, attempts, c.effectiveSettings(c.request))
+	for _, service := range started {
+		leader := c.leaders[service]
+		if slices.Contains(c.record.plan.Replaces, leader) && (service == leader || !c.model.Services[service].isScaledToZero()) {
+			attempts[service] = want[leader].labels[labelAttempt]
+		}
+	}
+	return c.waitHealthy(ctx, attempts, others, c.effectiveSettings(c.request))
 }
 
-// composeUp runs docker compose up. It skips services that are kept or have no
-// artifact yet.
-func (c *stackDeployment) composeUp(ctx context.Context, request deploy.Request, want serviceSet) error {
-	overrides := map[string]any{}
-	for service, s := range want {
-		overrides[service] = map[string]any{"image": s.image, "labels": s.labels}
-	}
-	text, err := json.Marshal(map[string]any{"services": overrides})
-	if err != nil {
-		return err
-	}
-	file, err := os.CreateTemp("", "penstock-*.yaml")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(file.Name())
-	_, err = file.WriteString(strings.ReplaceAll(string(text), "$", "$$")) // escape variable interpolation
-	if err := errors.Join(err, file.Close()); err != nil {
-		return err
-	}
-	args := []string{"-f", file.Name(), "up", "-d", "--remove-orphans"}
-	started := slices.DeleteFunc(slices.Clone(c.fileServices), func(service string) bool {
-		return c.record.keepsService(service) || overrides[service] == nil && c.config.deploysService(service)
+// servicesToStart returns all services except those whose artifact is kept or not
+// deployed yet. It also omits a release's jobs if this is a redeployment or the
+// release is unchanged.
+func (c *stackDeployment) servicesToStart(want serviceSet, redeploy bool) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.model.Services)), func(service string) bool {
+		leader, hasRelease := c.leaders[service]
+		_, wanted := want[leader]
+		skipJobs := redeploy || !slices.Contains(c.record.plan.Replaces, leader)
+		return hasRelease && (!wanted || c.record.keepsService(leader) || skipJobs && service != leader && c.model.isJob(service))
 	})
+}
+
+// composeUp runs docker compose up for the started services.
+func (c *stackDeployment) composeUp(ctx context.Context, request deploy.Request, want serviceSet, started []string) error {
 	if len(started) == 0 { // without service names, compose would start all of them
 		return nil
 	}
-	if len(started) < len(c.fileServices) {
+	overrides := map[string]any{}
+	for service, leader := range c.leaders {
+		s, ok := want[leader]
+		if !ok {
+			continue
+		}
+		labels := maps.Clone(s.labels)
+		if service != leader {
+			labels[labelRole], labels[labelLeader] = roleFollower, leader
+			if c.model.isJob(service) {
+				labels[labelRole] = roleJob
+			}
+		}
+		overrides[service] = map[string]any{"image": s.image, "labels": labels}
+	}
+	args := []string{"up", "-d", "--remove-orphans"}
+	if len(started) < len(c.model.Services) {
 		args = slices.Concat(args, []string{"--no-deps"}, started)
 	}
-	c.reporter.Progress("running docker compose up for " + want.version().String())
-	return c.runCompose(ctx, request, nil, args...)
+	if len(want) > 0 {
+		c.reporter.Progress("running docker compose up for " + want.version().String())
+	}
+	return c.runWithOverrides(ctx, request, overrides, args)
 }
 
 // stopAndRemove stops a container gracefully and removes it, keeping its volumes.
@@ -270,60 +374,4 @@ func (s *composeStack) stopAndRemove(ctx context.Context, id string) error {
 		return nil
 	}
 	return err
-}
-
-// waitHealthy waits until the containers of the given services are healthy or, if
-// they have no health check, have run for the bake time. attempts maps each service
-// to the attempt that created it.
-func (c *stackDeployment) waitHealthy(ctx context.Context, attempts map[string]string, set deploy.Settings) error {
-	began := time.Now()
-	return driver.Poll(ctx, 100*time.Millisecond, func() (bool, error) {
-		containers, err := c.deployedContainers(ctx)
-		if err != nil {
-			return false, err
-		}
-		waiting, now := "", servicesFromContainers(containers)
-		for service := range attempts {
-			if now[service].containerID == "" {
-				waiting = service
-			}
-		}
-		for _, x := range containers {
-			service := x.Config.Labels[labelService]
-			attempt, watched := attempts[service]
-			if !watched {
-				continue
-			}
-			health := container.NoHealthcheck
-			if x.State.Health != nil {
-				health = x.State.Health.Status
-			}
-			switch {
-			case x.Config.Labels[labelAttempt] != attempt:
-				return false, errStale
-			case !x.State.Running || x.RestartCount > 0:
-				return false, c.unhealthyError(ctx, x, fmt.Sprintf("exited with status %d", x.State.ExitCode))
-			case health == container.Unhealthy:
-				return false, c.unhealthyError(ctx, x, "failed its health check")
-			case health == container.Starting, health != container.Healthy && time.Since(began) < time.Duration(set.Bake):
-				waiting = service
-			}
-		}
-		if waiting != "" && time.Since(began) > time.Duration(set.HealthTimeout) {
-			return false, &deploy.Failure{Code: "never_healthy", Message: fmt.Sprintf("service %s did not become healthy within %s", waiting, set.HealthTimeout), Retryable: true}
-		}
-		return waiting == "", nil
-	})
-}
-
-// unhealthyError writes a container's last log lines to the task output and returns
-// an error that describes its problem.
-func (c *stackDeployment) unhealthyError(ctx context.Context, x container.InspectResponse, problem string) error {
-	if logs, err := c.engine.ContainerLogs(ctx, x.ID, client.ContainerLogsOptions{ShowStdout: true, ShowStderr: true, Tail: "20"}); err == nil {
-		var output strings.Builder
-		demultiplex(&output, &output, logs)
-		logs.Close()
-		c.reporter.Output(output.String())
-	}
-	return &deploy.Failure{Code: "never_healthy", Message: fmt.Sprintf("container %s %s", strings.TrimPrefix(x.Name, "/"), problem), Retryable: true}
 }

@@ -121,7 +121,7 @@ func (c config) requestedServices(r deploy.Request) (serviceSet, error) {
 // whose artifact is unchanged keeps its containers, unless this is a restart or no
 // artifact changes. The services of kept artifacts are not even started, because the
 // task may lack their secrets.
-func (c *stackDeployment) planServices() error {
+func (c *stackDeployment) planServices(ctx context.Context) error {
 	r := c.request
 	c.record = attemptRecord{attempt: r.Attempt, fence: r.Fence, operation: operationDeploy, artifact: r.Artifact, previous: c.previous.newestLabels()[labelArtifact], plan: servicePlan{Before: map[string]string{}}}
 	p := &c.record.plan
@@ -165,6 +165,12 @@ func (c *stackDeployment) planServices() error {
 	if restart || r.Undo == "" && len(p.Replaces) == 0 {
 		p.Replaces = all
 	}
+	for _, service := range slices.Sorted(maps.Keys(c.leaders)) {
+		if leader := c.leaders[service]; service != leader && slices.Contains(p.Replaces, leader) && !c.model.isJob(service) && !c.model.Services[service].isScaledToZero() {
+			p.Followers = append(p.Followers, service)
+		}
+	}
+	c.planAdoption(ctx)
 	for _, service := range p.Replaces {
 		s := requested[service]
 		s.labels = c.record.addToLabels(c.roleLabels(roleStack))

@@ -6,6 +6,7 @@ import (
 	"log"
 	"maps"
 	"net/http/httptest"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -19,15 +20,29 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
-// newComposeTarget writes a Compose file with an application, a second service and a
-// volume, and returns a target for it.
-func newComposeTarget(t *testing.T, d *Driver, neighborImage string) (target map[string]any) {
+// newStackDir returns a directory for Compose files. Its name, and so the project's,
+// is unique on the Docker host.
+func newStackDir(t *testing.T, d *Driver) string {
 	t.Helper()
 	if _, err := exec.LookPath("docker-compose"); err != nil && exec.Command("docker", "compose", "version").Run() != nil {
 		t.Skip("neither docker compose nor docker-compose is installed")
 	}
+	dir := filepath.Join(t.TempDir(), d.engine.Info().Installation)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// dataVolume returns a volume key that the stacks of other tests do not use.
+func dataVolume(d *Driver) string { return "data-" + d.engine.Info().Installation }
+
+// newComposeTarget writes a Compose file with an application, a second service and a
+// volume, and returns a target for it.
+func newComposeTarget(t *testing.T, d *Driver, neighborImage string) (target map[string]any) {
+	t.Helper()
 	neighborImage, _, _ = strings.Cut(neighborImage, "@")
-	file := filepath.Join(t.TempDir(), "compose.yaml")
+	file := filepath.Join(newStackDir(t, d), "compose.yaml")
 	writeFile(t, fmt.Sprintf(`
 services:
   shop:
@@ -35,15 +50,15 @@ services:
     environment: {PORT: "8080", DSN: "${PENSTOCK_SECRET_DB}"}
     ports: ["127.0.0.1::8080"]
     stop_grace_period: 1s
-    volumes: ["data:/data"]
+    volumes: ["%[4]s:/data"]
   neighbour:
-    image: %s
+    image: %[1]s
     environment: {PORT: "8080"}
     stop_grace_period: 1s
 volumes:
-  data:
-    labels: {%s: %s}
-`, neighborImage, labelInstallation, d.engine.Info().Installation), file)
+  %[4]s:
+    labels: {%[2]s: %[3]s}
+`, neighborImage, labelInstallation, d.engine.Info().Installation, dataVolume(d)), file)
 	return map[string]any{"compose": file, "service": "shop", "bake": "300ms", "healthTimeout": "30s"}
 }
 
@@ -157,7 +172,7 @@ func TestCompose_DeployAndRollBack(t *testing.T) {
 	if left, err := s.allContainers(t.Context()); err != nil || len(left) != 0 {
 		t.Errorf("%d containers are left, %v", len(left), err)
 	}
-	if _, err := c.VolumeInspect(t.Context(), s.projectName()+"_data", client.VolumeInspectOptions{}); err != nil {
+	if _, err := c.VolumeInspect(t.Context(), s.project+"_"+dataVolume(d), client.VolumeInspectOptions{}); err != nil {
 		t.Errorf("the volume: %v", err)
 	}
 	if r := d.Deploy(t.Context(), newStackRequest(4, v1, target), nil, testReporter{t}); r.Error == nil || r.Error.Code != "stale_fence" {
@@ -214,10 +229,23 @@ func TestCompose_SettleAfterLostWorker(t *testing.T) {
 func TestCompose_UnsupportedSettings(t *testing.T) {
 	stack := map[string]any{"compose": "/srv/shop/compose.yaml", "service": "shop"}
 	for want, change := range map[string]func(*deploy.Request){
-		"write strategy: recreate":              func(r *deploy.Request) { r.Strategy = "canary" },
+		"set strategy: recreate":                func(r *deploy.Request) { r.Strategy = "canary" },
 		"instances, port: not supported":        func(r *deploy.Request) { r.Target["port"], r.With.Instances = 80, 2 },
 		"service (the service in it to deploy)": func(r *deploy.Request) { delete(r.Target, "service") },
 		"the absolute path of a Compose file":   func(r *deploy.Request) { r.Target["compose"] = "compose.yaml" },
+		"or a list of such paths":               func(r *deploy.Request) { r.Target["compose"] = []any{"/srv/compose.yaml", "prod.yaml"} },
+		"a list of one or more paths":           func(r *deploy.Request) { r.Target["compose"] = []any{} },
+		"compose must be the path":              func(r *deploy.Request) { r.Target["compose"] = 7 },
+		"not a valid Compose project name":      func(r *deploy.Request) { r.Target["project"] = "My Shop" },
+		"set both compose":                      func(r *deploy.Request) { r.Target = map[string]any{"project": "shop"} },
+		"healthHeaders, healthInterval, healthStatus, init, stopTimeout, trustedProxies, workers: not supported": func(r *deploy.Request) {
+			maps.Copy(r.Target, map[string]any{"trustedProxies": []any{}, "healthHeaders": map[string]any{"Host": "shop"}, "healthStatus": 204,
+				"healthInterval": "1s", "init": true, "stopTimeout": "1s", "workers": map[string]any{"jobs": map[string]any{"args": []any{"work"}}}})
+		},
+		"healthHeaders, healthInterval, healthStatus, trustedProxies, workers: not supported": func(r *deploy.Request) {
+			r.With = deploy.Settings{TrustedProxies: []string{"10.0.0.0/8"}, HealthHeaders: map[string]string{"Host": "shop"}, HealthStatus: 204,
+				HealthInterval: 1, Workers: map[string]deploy.Worker{"jobs": {Args: []string{"work"}}}}
+		},
 	} {
 		r := newStackRequest(1, "", map[string]any{"compose": stack["compose"], "service": stack["service"]})
 		change(&r)

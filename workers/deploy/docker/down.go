@@ -65,7 +65,7 @@ func (d *Driver) Down(ctx context.Context) error {
 	errs = append(errs, err)
 	for _, x := range stacks.Items {
 		environments[x.Labels[labelEnvironment]] = true
-		errs = append(errs, (&composeStack{&dockerHost{envScope: envScope{owner, x.Labels[labelEnvironment]}, engine: c}}).tearDown(ctx))
+		errs = append(errs, (&composeStack{dockerHost: &dockerHost{envScope: envScope{owner, x.Labels[labelEnvironment]}, engine: c}, project: x.Labels[labelProject]}).tearDown(ctx))
 	}
 	for _, role := range []string{roleSupervisor, roleInstance} { // supervisors first, or they would restart instances
 		list, err := c.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: ours.Clone().Add("label", labelRole+"="+role)})

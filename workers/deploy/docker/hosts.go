@@ -35,8 +35,8 @@ type hostDeployer interface {
 }
 
 func newGroupHost(s *dockerHost) groupHost {
-	if s.config.Compose != "" {
-		return groupHost{s.host, &composeStack{s}, s.close}
+	if s.config.Compose.mainFile() != "" {
+		return groupHost{s.host, &composeStack{dockerHost: s}, s.close}
 	}
 	return groupHost{s.host, supervisorClient{&local.Remote{Site: func(deploy.Request) (host.Site, error) { return s, nil }}, s}, s.close}
 }

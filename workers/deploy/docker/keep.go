@@ -36,10 +36,7 @@ func (c *stackDeployment) findKeptServices(ctx context.Context) (serviceSet, err
 			continue
 		}
 		x := own[max(0, slices.IndexFunc(own, func(x container.InspectResponse) bool { return x.State.Running }))]
-		s := deployedService{artifactName: name, artifact: x.Image, image: x.Image, containerID: shortID(x)}
-		if found, err := c.engine.ImageInspect(ctx, x.Config.Image); err == nil && found.ID == x.Image { // a tag may have moved
-			s.image = x.Config.Image
-		}
+		s := deployedService{artifactName: name, artifact: x.Image, image: c.currentImage(ctx, x), containerID: shortID(x)}
 		if strings.Contains(s.image, "@") {
 			s.artifact = s.image
 		}

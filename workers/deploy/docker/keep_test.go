@@ -64,10 +64,10 @@ func TestCompose_LeavesKeptArtifactsUntouched(t *testing.T) {
 		override := filepath.Join(t.TempDir(), "hotfix.yaml")
 		writeFile(t, fmt.Sprintf("services: {neighbour: {image: %q}}", digestOf(hotfix)), override)
 		person := &stackDeployment{composeStack: s}
-		if err := person.findComposeCommand(t.Context()); err != nil {
+		if err := person.loadModel(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if err := person.runCompose(t.Context(), deploy.Request{}, nil, "-f", override, "up", "-d", "neighbour"); err != nil {
+		if err := person.runCompose(t.Context(), deploy.Request{}, "-f", override, "up", "-d", "neighbour"); err != nil {
 			t.Fatal(err)
 		}
 		return worker()

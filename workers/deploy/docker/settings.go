@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -21,7 +22,8 @@ type config struct {
 	Bind       string            `json:"bind,omitempty"`       // the host address to bind Port to; "" for all
 	Socket     string            `json:"socket,omitempty"`     // path of the engine's socket on its host
 	Supervisor string            `json:"supervisor,omitempty"` // a Penstock image for an engine on another platform
-	Compose    string            `json:"compose,omitempty"`    // the Compose file on the worker's host that defines Service
+	Compose    composeSetting    `json:"compose,omitzero"`     // the Compose files on the worker's host that define Service
+	Project    string            `json:"project,omitempty"`    // the Compose project name
 	Service    string            `json:"service,omitempty"`
 	Services   map[string]string `json:"services,omitempty"` // the service of each named artifact
 	containerOptions
@@ -59,7 +61,7 @@ func parseConfig(r deploy.Request) (config, error) {
 	if c.CPUs < 0 || c.StopTimeout < 0 {
 		errs = append(errs, errors.New("cpus and stopTimeout must not be negative"))
 	}
-	if c.Compose != "" || c.Service != "" || len(c.Services) > 0 {
+	if c.Compose.paths != nil || c.Project != "" || c.Service != "" || len(c.Services) > 0 {
 		errs = append(errs, c.validateCompose(r.With))
 	}
 	_, _, err := c.toDockerConfig()
@@ -70,18 +72,24 @@ func parseConfig(r deploy.Request) (config, error) {
 	return c, nil
 }
 
+var projectNamePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]*$`)
+
 // validateCompose validates the settings of a Compose stack. Most other settings are
 // not allowed, because the Compose file covers them.
 func (c config) validateCompose(with deploy.Settings) error {
-	if !filepath.IsAbs(c.Compose) || c.Service == "" && len(c.Services) == 0 {
-		return errors.New("set both compose (the absolute path of a Compose file on the worker's host) and service (the service in it to deploy)")
+	isRelative := func(path string) bool { return !filepath.IsAbs(path) }
+	if len(c.Compose.paths) == 0 || slices.ContainsFunc(c.Compose.paths, isRelative) || c.Service == "" && len(c.Services) == 0 {
+		return errors.New("set both compose (the absolute path of a Compose file on the worker's host, or a list of such paths) and service (the service in it to deploy)")
+	}
+	if c.Project != "" && !projectNamePattern.MatchString(c.Project) {
+		return fmt.Errorf("project: %q is not a valid Compose project name; use lowercase letters, digits, dashes and underscores, starting with a letter or digit", c.Project)
 	}
 	services := slices.Sorted(maps.Values(c.Services))
 	if slices.Contains(services, "") || len(slices.Compact(services)) < len(c.Services) {
 		return errors.New("services: each artifact needs its own service")
 	}
 	c.Settings, c.Services = c.Settings.Over(with), nil
-	c.Host, c.Compose, c.Service, c.HealthTimeout, c.Bake = "", "", "", 0, 0
+	c.Host, c.Compose, c.Project, c.Service, c.HealthTimeout, c.Bake = "", composeSetting{}, "", "", 0, 0
 	if others := slices.Sorted(maps.Keys(toJSONMap(c))); len(others) > 0 {
 		return fmt.Errorf("%s: not supported with compose; configure containers in the Compose file", strings.Join(others, ", "))
 	}
@@ -99,7 +107,7 @@ func (c config) hostNames() []string {
 // supervisorRequest adapts r for the supervisor, whose router listens on a fixed
 // port.
 func (c config) supervisorRequest(r deploy.Request) deploy.Request {
-	if c.Compose != "" { // a stack has no supervisor
+	if c.Compose.mainFile() != "" { // a stack has no supervisor
 		return r
 	}
 	r.Options, r.Target = toJSONMap(c.containerOptions), toJSONMap(c.Settings)

@@ -40,7 +40,7 @@ func (d *Driver) track(r deploy.Request, c config, result events.Result) error {
 	if result.Outputs["artifact"] == "" {
 		return d.drift.Forget(r.Environment)
 	}
-	return d.drift.Track(r.Environment, trackedEnvironment{d.engine.Info().Installation, r.Environment, c.hostNames(), r.Secrets, c.Compose})
+	return d.drift.Track(r.Environment, trackedEnvironment{d.engine.Info().Installation, r.Environment, c.hostNames(), r.Secrets, c.Compose.mainFile()})
 }
 
 // Guard periodically checks what is running, for Targets, until ctx is done.
@@ -48,7 +48,7 @@ func (d *Driver) Guard(ctx context.Context) { d.drift.Run(ctx) }
 
 // queryStatus sums the status of an environment over its hosts.
 func (d *Driver) queryStatus(ctx context.Context, p trackedEnvironment) (all events.TargetInfo, ok bool) {
-	f := d.newHostGroup(p.Environment, config{Hosts: p.Hosts, Compose: p.Compose}, true)
+	f := d.newHostGroup(p.Environment, config{Hosts: p.Hosts, Compose: singleComposeFile(p.Compose)}, true)
 	defer f.close()
 	for _, m := range f {
 		st, err := m.deployer.Status(ctx, deploy.Request{Environment: p.Environment, Secrets: p.Secrets})
@@ -84,7 +84,7 @@ func (d *Driver) Output(ctx context.Context, q events.ReadDeployed) (events.Depl
 		if p.Environment != q.Environment {
 			continue
 		}
-		f := d.newHostGroup(p.Environment, config{Hosts: p.Hosts, Compose: p.Compose}, true)
+		f := d.newHostGroup(p.Environment, config{Hosts: p.Hosts, Compose: singleComposeFile(p.Compose)}, true)
 		defer f.close()
 		for until := time.Now().Add(time.Duration(q.Wait) * time.Millisecond); ; {
 			out, ok := f.readOutput(ctx, q)
