@@ -35,8 +35,9 @@ func (s *Service) readApplicationOutput(ctx context.Context, who Principal, req 
 		return nil, s.readDeniedError(who, workflows.KindWorkflow, line.Workflow, "the output of what "+line.Workflow+" deployed")
 	}
 	if d := s.o.Definitions.Current().Environments[req.Environment]; d != nil {
-		for kind := range d.Spec.Target {
-			if why, hint := targets.Output(kind); why != "" {
+		for kind, value := range d.Spec.Target {
+			settings, _ := value.(map[string]any)
+			if why, hint := targets.OutputWithSettings(kind, settings); why != "" {
 				return nil, notFoundErrorf(events.MissingDeployment, "%s; %s", why, hint)
 			}
 		}
