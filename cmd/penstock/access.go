@@ -22,14 +22,14 @@ func (a *app) accessCommand() *cobra.Command {
 	var at string
 	var q events.AskAccess
 	c := &cobra.Command{
-		Use:   "access [WHO] [ACTION] [THING]",
+		Use:   "access [WHO] [ACTION] [RESOURCE]",
 		Short: "Show permissions and where they are granted",
 		Long: `Lists permissions: who has them, the file and line that grants them, and since
 when. WHO limits the list to one name. With ACTION, the command reports whether
 WHO is allowed to perform it, the permission that applies or is the closest
 match, and who else is allowed. The exit code is 0 if allowed and 4 if denied.
 
-WHO is the name of a credential or a definition source. THING is a workflow, an
+WHO is the name of a credential or a definition source. RESOURCE is a workflow, an
 environment or a definition (KIND/NAME), depending on the action; '*' means all.
 Checking another user's access requires an unrestricted run.read permission.
 
@@ -131,9 +131,9 @@ func (a *app) printAccess(out events.Access, q events.AskAccess) error {
 }
 
 func formatAccessAnswer(out events.Access) string {
-	word, since := "no", ""
+	word, since := "denied", ""
 	if *out.Allowed {
-		word = "yes"
+		word = "allowed"
 		if len(out.Grants) > 0 && out.Grants[0].Since != nil {
 			since = ", since " + out.Grants[0].Since.UTC().Format(time.DateOnly)
 		}

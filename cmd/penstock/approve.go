@@ -102,8 +102,10 @@ func (a *app) escalateCommand() *cobra.Command {
 	return a.approvalActionCommand(&events.Decide{Decision: events.Escalate}, &cobra.Command{
 		Use:   "escalate RUN [STATE]",
 		Short: "Escalate a pending approval to the next role now",
-		Long: `Notifies the role in remind.escalate.to immediately instead of after the
-configured time. This does not change who can approve.`,
+		Long: `Escalates an approval to the role in remind.escalate.to immediately instead of
+after the configured time. Penstock notifies remind.escalate.channel and the
+channels that were notified of the request; without these, nobody is notified.
+This does not change who can approve.`,
 		Example: `  penstock escalate k3f9 --comment "a customer is waiting"`,
 	})
 }
@@ -152,10 +154,11 @@ func (a *app) approvalActionCommand(d *events.Decide, cmd *cobra.Command) *cobra
 		if d.Decision == events.Delegate && d.To == "" {
 			return usagef("--to USER is required")
 		}
-		if _, err := a.resolveApproval(cmd.Context(), d); err != nil {
+		open, err := a.resolveApproval(cmd.Context(), d)
+		if err != nil {
 			return err
 		}
-		return a.sendDecision(cmd.Context(), *d)
+		return a.sendDecision(cmd.Context(), *d, open)
 	}
 	cmd.Flags().StringVarP(&d.Comment, "comment", "m", "", "comment `TEXT` to record")
 	return cmd
@@ -172,14 +175,14 @@ func (a *app) resolveApproval(ctx context.Context, d *events.Decide) (open event
 	return open, err
 }
 
-// sendDecision submits a decision and prints the result.
-func (a *app) sendDecision(ctx context.Context, d events.Decide) error {
+// sendDecision submits a decision on the open approval and prints the result.
+func (a *app) sendDecision(ctx context.Context, d events.Decide, open events.WaitReason) error {
 	d.ID, d.Via, d.NotAfter = newCommandID(), "cli", a.now().Add(decisionTTL).UTC()
 	answer, err := a.sendRequest(ctx, events.VerbDecide, d, nil)
 	if err != nil {
-		return withDecisionHint(err, d)
+		return decisionFailure(err, d)
 	}
-	return a.printDecisionResult(ctx, d, answer)
+	return a.printDecisionResult(ctx, d, open, answer)
 }
 
 // parseFutureTime parses a timestamp or a duration from now.
@@ -224,7 +227,7 @@ func (a *app) reviewAndDecide(ctx context.Context, d events.Decide, yes bool) er
 			return err
 		}
 	}
-	return a.sendDecision(ctx, d)
+	return a.sendDecision(ctx, d, open)
 }
 
 // decisionCommandName returns the name of the CLI command that makes a decision.
@@ -234,12 +237,16 @@ func decisionCommandName(decision string) string {
 }
 
 // describeSubmittedDecision returns the confirmation of a decision, such as "Approved
-// run k3f9 in state approve".
-func (a *app) describeSubmittedDecision(d events.Decide) string {
+// run k3f9 in state approve". outcome is the run's outcome after the decision, if any.
+func (a *app) describeSubmittedDecision(d events.Decide, outcome string) string {
 	subject := "run " + d.Run + " in state " + d.State
 	switch d.Decision {
 	case events.Defer:
 		return "Approved " + subject + ", effective " + a.formatTime(d.NotBefore)
+	case events.Reject:
+		if outcome != events.Rejected { // the approval may need more rejections, or the workflow may continue after one
+			return "Recorded your rejection of " + subject
+		}
 	case events.RequestChanges:
 		return "Requested changes to " + subject
 	case events.Delegate:
@@ -247,7 +254,7 @@ func (a *app) describeSubmittedDecision(d events.Decide) string {
 	case events.Withdraw:
 		return "Withdrew your decision on " + subject
 	case events.Escalate:
-		return "Escalated the approval of " + subject
+		return "Recorded your escalation of " + subject
 	case events.NameAuthors:
 		return "Set the authors of run " + d.Run
 	}
@@ -283,7 +290,7 @@ func selectOpenApproval(why events.WhyView, state string) (events.WaitReason, er
 // printApprovalSummary prints the content under review to stderr.
 func (a *app) printApprovalSummary(run events.RunView, r events.WaitReason, changes []events.ChangeView) {
 	shown := []string{"Run", run.ID, "Title", run.Title, "Workflow", run.Workflow, "Approval", r.State,
-		"Requested", run.RequestedBy, "Reason", run.Reason, "Authors", strings.Join(run.Authors, ", ")}
+		"Requested by", run.RequestedBy, "Reason", run.Reason, "Authors", strings.Join(run.Authors, ", ")}
 	shown = append(shown, flattenToPairs("inputs.", run.Inputs, formatFullValue)...)
 	for _, step := range run.Path {
 		shown = append(shown, flattenToPairs(step.State+".", step.Outputs, formatValueSummary)...)
@@ -294,8 +301,8 @@ func (a *app) printApprovalSummary(run events.RunView, r events.WaitReason, chan
 	for _, warning := range r.Warnings {
 		shown = append(shown, "Warning", warning)
 	}
-	printFields(a.stderr, "", append(shown, "Rule", r.Rule, "Received", strings.Join(r.Have, "; "),
-		"Missing", strings.Join(r.Missing, "; "), "Deadline", a.formatRelativeTime(r.Until, "left"), "Content", r.Content)...)
+	printFields(a.stderr, "", append(shown, "Rule", r.Rule, "Received", strings.Join(a.localizeDecisionTimes(r.Have, run.Decisions), "; "),
+		"Status", strings.Join(r.Missing, "; "), "Deadline", a.formatRelativeTime(r.Until, "left"), "Content", r.Content)...)
 }
 
 // maxCommits is the maximum number of commits in an approval summary.
@@ -326,8 +333,17 @@ func commitChangeFields(c events.ChangeView) []string {
 	return shown
 }
 
-func withDecisionHint(err error, d events.Decide) error {
+// decisionNouns names each decision in error messages.
+var decisionNouns = map[string]string{events.Approve: "approval", events.Defer: "approval", events.Reject: "rejection", events.RequestChanges: "request for changes",
+	events.Withdraw: "withdrawal", events.Delegate: "delegation", events.Escalate: "escalation", events.NameAuthors: "list of authors"}
+
+// decisionFailure converts the error from submitting d to a failure with a hint.
+func decisionFailure(err error, d events.Decide) error {
 	f := asFailure(context.Background(), err)
+	switch f.code {
+	case events.CodeDenied, events.CodeConflict, events.CodeInvalid, events.CodeNotFound: // after other errors, such as a timeout, the decision may have been recorded
+		f.message = "your " + decisionNouns[d.Decision] + " was not accepted: " + f.message
+	}
 	if f.hint != "" {
 		return f
 	}
@@ -343,7 +359,7 @@ func withDecisionHint(err error, d events.Decide) error {
 // printDecisionResult prints an accepted decision and the run's current status. A
 // failure to fetch the status is not an error, because the decision is already
 // recorded.
-func (a *app) printDecisionResult(ctx context.Context, d events.Decide, answer events.Answer) error {
+func (a *app) printDecisionResult(ctx context.Context, d events.Decide, open events.WaitReason, answer events.Answer) error {
 	var why events.WhyView
 	_, err := a.sendRequest(ctx, events.VerbWhy, events.GetRun{Run: d.Run}, &why)
 	if a.output == "json" {
@@ -353,27 +369,60 @@ func (a *app) printDecisionResult(ctx context.Context, d events.Decide, answer e
 		}
 		return a.printJSON(out)
 	}
-	fmt.Fprintf(a.stdout, "%s (record %d)\n", colorize(a.stdout, d.Decision, oneLine(a.describeSubmittedDecision(d))), answer.Record)
+	fmt.Fprintf(a.stdout, "%s (record %d)\n", colorize(a.stdout, d.Decision, oneLine(a.describeSubmittedDecision(d, why.Run.Outcome))), answer.Record)
+	if d.Decision == events.Escalate {
+		a.printNote("an escalation notifies only the channels that the workflow configures, if any\nhint: to see the notifications: penstock watch %s", d.Run)
+	}
 	if err != nil {
 		a.printNote("run penstock why %s to see what is still missing", d.Run)
 		return nil
 	}
-	for _, r := range why.Waiting {
-		if r.What == events.WaitApproval && r.State == d.State {
-			if sentences, typed := a.describeWait(r, a.now()); typed {
-				fmt.Fprintln(a.stdout, oneLine(sentences[0]))
-			} else {
-				fmt.Fprintf(a.stdout, "Still missing: %s\n", oneLine(strings.Join(r.Missing, "; ")))
-			}
-			return nil
+	a.printStatusAfterDecision(d, open, why)
+	return nil
+}
+
+// printStatusAfterDecision prints what became of the approval that d decided on, and
+// of its run.
+func (a *app) printStatusAfterDecision(d events.Decide, decided events.WaitReason, why events.WhyView) {
+	printLine := func(text string) { fmt.Fprintln(a.stdout, oneLine(text)) }
+	printWait := func(r events.WaitReason) {
+		if sentences, typed := a.describeWait(r, a.now()); typed || r.What != events.WaitApproval {
+			printLine(sentences[0])
+		} else {
+			printLine("Still missing: " + strings.Join(r.Missing, "; "))
 		}
 	}
-	if why.Run.Status == "done" {
-		fmt.Fprintf(a.stdout, "The approval is closed, and the run %s\n", oneLine(render.Outcome(why.Run.Outcome)))
-		return nil
+	open := slices.IndexFunc(why.Waiting, func(r events.WaitReason) bool { return isSameApproval(r, decided) })
+	paused := slices.IndexFunc(why.Waiting, func(r events.WaitReason) bool { return r.What == events.WaitPaused })
+	decidedIn, _, _ := strings.Cut(d.State, ".")
+	switch {
+	case open >= 0:
+		if d.Decision == events.Reject {
+			printLine("The run has not been rejected, and the approval is still open")
+		}
+		printWait(why.Waiting[open])
+	case why.Run.Status == "done":
+		printLine("The approval is closed, and the run " + render.Outcome(why.Run.Outcome))
+	case paused >= 0:
+		printLine("The approval is closed, but the run stays in state " + why.Run.State + " until it is resumed")
+	case why.Run.State == decidedIn:
+		printLine("The approval is closed, and the run is still in state " + why.Run.State)
+		for _, r := range why.Waiting {
+			printWait(r)
+		}
+	default:
+		printLine("The approval is closed, and the run is now in state " + why.Run.State)
 	}
-	fmt.Fprintf(a.stdout, "The approval is closed, and the run is now in state %s\n", oneLine(why.Run.State))
-	return nil
+	if paused >= 0 {
+		printWait(why.Waiting[paused])
+		a.printNote("hint: to resume the run: penstock resume %s", d.Run)
+	}
+}
+
+// isSameApproval reports whether r is the given approval request. A state can make
+// several requests, such as one for each step of a canary.
+func isSameApproval(r, approval events.WaitReason) bool {
+	return r.What == events.WaitApproval && r.State == approval.State && (r.Since == nil || approval.Since == nil || r.Since.Equal(*approval.Since))
 }
 
 // maxPendingRuns is the number of waiting runs that selectPendingRun checks.

@@ -143,7 +143,7 @@ func TestDecisionCommands_SendExpectedRequest(t *testing.T) {
 		{[]string{"request-changes", "k3f9", "-m", "not yet", "-y"}, events.Decide{Decision: events.RequestChanges, Comment: "not yet", Content: content}, "Requested changes to run " + runID + " in state approve"},
 		{[]string{"withdraw", "k3f9"}, events.Decide{Decision: events.Withdraw}, "Withdrew your decision on run " + runID + " in state approve"},
 		{[]string{"delegate", "k3f9", "--to", "li", "-m", "away"}, events.Decide{Decision: events.Delegate, To: "li", Comment: "away"}, "Delegated your decision on run " + runID + " in state approve to li"},
-		{[]string{"escalate", "k3f9"}, events.Decide{Decision: events.Escalate}, "Escalated the approval of run " + runID + " in state approve"},
+		{[]string{"escalate", "k3f9"}, events.Decide{Decision: events.Escalate}, "Recorded your escalation of run " + runID + " in state approve"},
 	} {
 		f := newFakeEngine(t)
 		f.stubResults(events.VerbWhy, events.WhyView{Run: waitingRun(), Waiting: waitingRun().Waiting})
@@ -163,5 +163,49 @@ func TestDecisionCommands_SendExpectedRequest(t *testing.T) {
 		if got := runCLI(t, bad...); got.code != exitUsage {
 			t.Errorf("%q: exit %d, %s", bad, got.code, got.stderr)
 		}
+	}
+}
+
+func TestDecision_ReportsWhatHappenedToRun(t *testing.T) {
+	running := func(state string, waiting ...events.WaitReason) events.WhyView {
+		return events.WhyView{Run: events.RunView{ID: runID, Status: "running", State: state}, Waiting: waiting}
+	}
+	paused := withSummary(events.WaitReason{State: "approve", What: events.WaitPaused, By: "li", Reason: "incident"})
+	analysis := withSummary(events.WaitReason{State: "approve", What: events.WaitAnalysis, Rollout: &events.RolloutView{Step: 3, Steps: 4}})
+	nextApproval := approvalWaitReason()
+	nextApproval.Since = &now
+	subject := " run " + runID + " in state approve (record 14)\n"
+	const waiting = "Waiting for release-manager to approve production (1 of 2 approvals)\n"
+	for _, c := range []struct {
+		name, command string
+		after         events.WhyView
+		out, stderr   string
+	}{
+		{"more rejections needed", "reject", whyPendingApproval(), "Recorded your rejection of" + subject + "The run has not been rejected, and the approval is still open\n" + waiting, ""},
+		{"run rejected", "reject", events.WhyView{Run: doneRun(events.Rejected)}, "Rejected" + subject + "The approval is closed, and the run was rejected\n", ""},
+		{"workflow continues after rejection", "reject", running("rework"), "Recorded your rejection of" + subject + "The approval is closed, and the run is now in state rework\n", ""},
+		{"paused", "approve", running("approve", paused),
+			"Approved" + subject + "The approval is closed, but the run stays in state approve until it is resumed\nPaused by li: incident\n", "penstock resume " + runID},
+		{"canary step", "approve", running("approve", analysis), "Approved" + subject + "The approval is closed, and the run is still in state approve\nAnalyzing metrics at step 3 of 4\n", ""},
+		{"next approval in same state", "approve", running("approve", nextApproval), "Approved" + subject + "The approval is closed, and the run is still in state approve\n" + waiting, ""},
+		{"escalation", "escalate", whyPendingApproval(), "Recorded your escalation of" + subject + waiting, "notifies only the channels that the workflow configures"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			f := newFakeWithWaitingRun(t)
+			f.stubResults(events.VerbDecide, nil)
+			f.stubResults(events.VerbWhy, whyPendingApproval(), c.after)
+			if got := runCLI(t, c.command, runID); got.code != 0 || got.out != c.out || !strings.Contains(got.stderr, c.stderr) {
+				t.Errorf("exit %d, want:\n%s%s\ngot:\n%s%s", got.code, c.out, c.stderr, got.out, got.stderr)
+			}
+		})
+	}
+}
+
+func TestDecision_UnknownResultIsNotReportedAsRefused(t *testing.T) {
+	f := newFakeWithWaitingRun(t)
+	f.stubResults(events.VerbWhy, whyPendingApproval())
+	f.stubError(events.VerbDecide, events.CodeInternal, "no response from the store")
+	if got := runCLI(t, "approve", runID); got.code != exitFailed || strings.Contains(got.stderr, "not accepted") {
+		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }

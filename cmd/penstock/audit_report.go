@@ -288,7 +288,10 @@ func (a *app) formatChangeNotes(c events.Change) string {
 	if c.Again != nil {
 		notes = append(notes, prefixIfSet("retried: ", c.Again.Reason))
 	}
-	notes = append(notes, c.Reason, a.formatUntil(c.Until))
+	if c.Glass == nil || !strings.HasSuffix(c.Glass.Reason, c.Reason) { // the override of an expedited rollback quotes its reason
+		notes = append(notes, c.Reason)
+	}
+	notes = append(notes, a.formatUntil(c.Until))
 	return strings.Join(slices.DeleteFunc(notes, func(s string) bool { return s == "" }), "; ")
 }
 

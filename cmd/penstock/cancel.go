@@ -98,7 +98,7 @@ reason is recorded permanently, and another user must review the override.`,
 			if b.Reason == "" {
 				return usagef("penstock break-glass requires --reason").withHint("%s", cmd.UseLine())
 			}
-			return a.sendRunCommand(cmd.Context(), events.VerbBreakGlass, arg[0], "emergency override of "+arg[1]+" for", func(run string) any {
+			return a.sendRunCommand(cmd.Context(), events.VerbBreakGlass, arg[0], "recorded an emergency override of "+arg[1]+" for run", func(run string) any {
 				b.ID, b.Run, b.Environment = newCommandID(), run, arg[1]
 				return b
 			}, nil)

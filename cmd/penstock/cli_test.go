@@ -264,7 +264,7 @@ func TestHoldAndBreakGlass(t *testing.T) {
 	f.stubResults(events.VerbBreakGlass, nil)
 	got := runCLI(t, "environments", "hold", "production", "--until", "2h", "-m", "an incident")
 	h := lastRequest[events.HoldEnvironment](f, events.VerbEnvHold)
-	if got.code != 0 || got.out != "production is on hold (record 14)\n" || h.Environment != "production" || h.Reason != "an incident" || !h.Until.Equal(now.Add(2*time.Hour)) || h.ID == "" {
+	if got.code != 0 || got.out != "production is on hold until 17:00 UTC (record 14)\n" || h.Environment != "production" || h.Reason != "an incident" || !h.Until.Equal(now.Add(2*time.Hour)) || h.ID == "" {
 		t.Errorf("hold: exit %d, asked %+v\n%s%s", got.code, h, got.out, got.stderr)
 	}
 	if got := runCLI(t, "environments", "hold", "production", "--until", "soon"); got.code != exitUsage {
@@ -558,5 +558,54 @@ func TestWatch_PrintsErrorOutputOnce(t *testing.T) {
 	got := runCLI(t, "watch", "k3f9")
 	if strings.Count(got.out, "want 3, got 4") != 1 || !strings.Contains(got.out, "The command task failed: exit code 1 [exit_1]\n    | FAIL TestCart\n    | want 3, got 4\n") || strings.Count(got.out, "[exit_1]") != 3 {
 		t.Errorf("exit %d\n%s", got.code, got.out)
+	}
+}
+
+func TestGet_LabelsDecisionsAndTaskStatuses(t *testing.T) {
+	f := newFakeEngine(t)
+	run := waitingRun()
+	run.Decisions = []events.DecisionView{{By: "sam", Decision: events.RequestChanges, At: now}, {By: "marta", Decision: events.Delegate, To: "li", At: now}}
+	run.Tasks = []events.TaskView{{State: "production", Kind: "deploy", Attempt: 1, Status: "locked"}}
+	f.stubResults(events.VerbGet, run)
+	got := runCLI(t, "get", runID)
+	for _, want := range []string{"requested changes", "delegated to li", "waiting for environment"} {
+		if !strings.Contains(got.out, want) {
+			t.Errorf("want %q:\n%s", want, got.out)
+		}
+	}
+	if line := formatProgressLine(run.Tasks, "", now); line != "… production waiting for environment" {
+		t.Errorf("progress line: %q", line)
+	}
+}
+
+func TestRuns_NotesUnknownWorkflowOrEnvironment(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbList, events.RunList{})
+	f.stubResults(events.VerbDefinitions, events.Definitions{Definitions: []events.Definition{{Kind: "Workflow", Name: "release"}, {Kind: "Environment", Name: "staging"}}})
+	for args, want := range map[string]string{
+		"runs staging":               `workflow "staging" is not defined`,
+		"runs --environment release": `environment "release" is not defined`,
+	} {
+		if got := runCLI(t, strings.Fields(args)...); got.code != 0 || got.out != "" || !strings.Contains(got.stderr, want) {
+			t.Errorf("%s: %+v", args, got)
+		}
+	}
+	if got := runCLI(t, "runs", "release", "--environment", "staging"); got.stderr != "no runs\n" {
+		t.Errorf("with known names: %+v", got)
+	}
+}
+
+func TestStatus_UndeliveredListIsNotExhaustive(t *testing.T) {
+	f := newFakeEngine(t)
+	f.stubResults(events.VerbServer, events.ServerInfo{Untold: []string{"r2", "r1"}})
+	if got := runCLI(t, "status"); !strings.Contains(got.out, "for recent runs, including r2 and r1; see penstock why r2") {
+		t.Errorf("got:\n%s", got.out)
+	}
+}
+
+func TestChangeNotes_GiveReasonOnce(t *testing.T) {
+	c := events.Change{Reason: "outage", Glass: &events.GlassView{By: "li", Reason: "expedited rollback: outage"}}
+	if got := new(app).formatChangeNotes(c); strings.Count(got, "outage") != 1 {
+		t.Errorf("got %q", got)
 	}
 }

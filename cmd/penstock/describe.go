@@ -120,7 +120,7 @@ func formatTaskError(e *events.TaskError) string {
 	if e == nil {
 		return ""
 	}
-	return strings.TrimSpace("[" + e.Code + "] " + e.Message)
+	return strings.ReplaceAll(strings.TrimSpace("["+e.Code+"] "+e.Message), "\n", " | ") // the message may end with a command's output
 }
 
 func formatCause(c *events.Cause) string {

@@ -154,7 +154,11 @@ deployment in progress continues. Waiting runs show the reason.`,
 				}
 			}
 			h.ID, h.Environment = newCommandID(), arg[0]
-			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvHold, h.Environment, "is on hold", h)
+			done := "is on hold"
+			if !h.Until.IsZero() {
+				done += " until " + a.formatTime(h.Until)
+			}
+			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvHold, h.Environment, done, h)
 		},
 	}
 	cmd.Flags().StringVar(&until, "until", "", "end the hold at this `TIME`: 2026-11-23T18:00:00Z, or 2h for 2 hours from now")

@@ -45,7 +45,7 @@ func (a *app) printRun(r events.RunView) {
 		ended = a.formatTime(*r.EndedAt) + ", after " + render.Duration(r.EndedAt.Sub(r.StartedAt))
 	}
 	printFields(w, "", "Run", r.ID, "Title", r.Title, "Workflow", joinWords(r.Workflow, parenthesizeList("", sliceIfSet(shortDigest(r.Definition)))),
-		"From", formatOrigin(r.Origin), "Status", describeStatus(r), "Reason", r.Reason, "State", r.State, "Parent", r.Parent, "Children", strings.Join(r.Children, ", "), "Requested", r.RequestedBy, "Authors", strings.Join(r.Authors, ", "),
+		"From", formatOrigin(r.Origin), "Status", describeStatus(r), "Reason", r.Reason, "State", r.State, "Parent", r.Parent, "Children", strings.Join(r.Children, ", "), "Requested by", r.RequestedBy, "Authors", strings.Join(r.Authors, ", "),
 		"Cause", strings.Trim(formatCause(r.Cause), "()"), "Started", a.formatRelativeTime(&r.StartedAt, "ago"),
 		"Ended", ended, "Records", strconv.FormatInt(r.Records, 10))
 	for _, part := range []struct {
@@ -62,7 +62,7 @@ func (a *app) printRun(r events.RunView) {
 	a.printTasks(r.Tasks)
 	for _, reason := range r.Waiting {
 		reason.Rules = nil // omit the rules; penstock why prints them
-		a.printWaitReason(reason)
+		a.printWaitReason(reason, r.Decisions)
 	}
 	a.printOverrides(r.Glass)
 	a.printUndelivered(r.Untold)
@@ -118,7 +118,13 @@ func (a *app) printRunPath(path []events.Step) {
 func (a *app) printDecisions(list []events.DecisionView) {
 	t := table{header: []string{"STATE", "USER", "DECISION", "ROLES", "TIME", "COMMENT"}}
 	for _, d := range list {
-		word := joinWords(d.Decision, prefixIfSet("to ", d.To))
+		word := render.Decision(d.Decision)
+		switch {
+		case d.Decision == events.Delegate:
+			word = "delegated to " + d.To
+		case d.From != nil:
+			word += ", effective " + a.formatTime(*d.From)
+		}
 		if d.Stale {
 			word += " (stale: the content has changed)"
 		}
@@ -127,10 +133,16 @@ func (a *app) printDecisions(list []events.DecisionView) {
 	t.printSection(a.stdout, "Decisions:")
 }
 
+// taskStatusLabels has the values of TaskView.Status that are not shown as they are.
+var taskStatusLabels = map[string]string{"locked": "waiting for environment", "barred": "not allowed in pool", "cancelling": "canceling", "child": "waiting for child run",
+	"between": "between steps", "asking": "waiting for approval", "sharing": "updating flag", "undoing": "rolling back"}
+
+func taskStatusLabel(status string) string { return cmp.Or(taskStatusLabels[status], status) }
+
 func (a *app) printTasks(tasks []events.TaskView) {
 	t := table{header: []string{"STATE", "KIND", "ATTEMPT", "STATUS", "WORKER", "RUNNING", "NOTE"}}
 	for _, k := range tasks {
-		status, running := k.Status, ""
+		status, running := taskStatusLabel(k.Status), ""
 		if k.Outcome != "" {
 			status = k.Outcome
 		} else if k.StartedAt != nil {

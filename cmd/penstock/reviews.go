@@ -3,10 +3,12 @@ package main
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 func (a *app) reviewsCommand() *cobra.Command {
@@ -40,10 +42,18 @@ func (a *app) printReviews(list events.Reviews) {
 	}
 	t := table{header: []string{"RUN", "ENVIRONMENT", "USED BY", "AT", "REVIEW DUE", "REASON", "TITLE"}}
 	for _, r := range list.Reviews {
-		t.addRow(r.Run, r.Environment, r.By, a.formatTime(r.At), a.formatRelativeTime(r.ReviewBy, "left"), r.Reason, r.Title)
+		t.addRow(r.Run, r.Environment, r.By, a.formatTime(r.At), a.formatDueTime(r.ReviewBy), r.Reason, r.Title)
 	}
 	t.print(a.stdout, "")
 	a.printNote("hint: penstock why RUN, then penstock review RUN --comment TEXT")
+}
+
+// formatDueTime formats a deadline with the time that is left, or by which it is overdue.
+func (a *app) formatDueTime(due *time.Time) string {
+	if due != nil && due.Before(a.now()) {
+		return a.formatTime(*due) + " (overdue by " + render.Duration(a.now().Sub(*due)) + ")"
+	}
+	return a.formatRelativeTime(due, "left")
 }
 
 func (a *app) reviewCommand() *cobra.Command {
@@ -89,7 +99,7 @@ func (a *app) formatReviewStatus(g events.GlassView) string {
 	case g.ReviewedAt != nil:
 		return colorize(a.stdout, "ok", oneLine(fmt.Sprintf("reviewed by %s at %s: %s", g.ReviewedBy, a.formatTime(*g.ReviewedAt), g.Comment)))
 	case g.ReviewBy != nil:
-		return colorize(a.stdout, "waiting", "not reviewed yet; due "+a.formatRelativeTime(g.ReviewBy, "left"))
+		return colorize(a.stdout, "waiting", "not reviewed yet; due "+a.formatDueTime(g.ReviewBy))
 	}
 	return colorize(a.stdout, "waiting", "not reviewed yet")
 }

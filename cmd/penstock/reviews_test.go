@@ -15,7 +15,7 @@ func TestEmergencyOverride_ListReviewAndShow(t *testing.T) {
 	f.stubResults(events.VerbReviews, events.Reviews{Reviews: []events.ReviewView{{Run: "k3f9", Title: "shop 1f2e3d", Workflow: "release", GlassView: glass}}})
 	f.stubResults(events.VerbReview, nil)
 	got := runCLI(t, "reviews")
-	if want := "k3f9  production   jonas"; got.code != 0 || !strings.Contains(got.out, want) || !strings.Contains(got.out, "the shop is down") || !strings.Contains(got.out, "26h ago") {
+	if want := "k3f9  production   jonas"; got.code != 0 || !strings.Contains(got.out, want) || !strings.Contains(got.out, "the shop is down") || !strings.Contains(got.out, "(overdue by 26h)") {
 		t.Errorf("exit %d, want a line with %q:\n%s%s", got.code, want, got.out, got.stderr)
 	}
 	if got := runCLI(t, "review", "k3f9"); got.code != exitUsage || !strings.Contains(got.stderr, "requires --comment") {

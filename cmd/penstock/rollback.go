@@ -111,7 +111,7 @@ func (a *app) rollBack(ctx context.Context, req events.RollbackEnvironment, o ro
 	if started.Plan.ID == "" { // the response to a resent request has only part of the plan
 		started.Plan = plan
 	}
-	if err := a.printRedeployment(req.Environment, "rolls back", started, answer); err != nil {
+	if err := a.printRedeployment(req.Environment, "roll back", started, answer); err != nil {
 		return err
 	}
 	if req.Hold && a.output != "json" {
@@ -145,7 +145,7 @@ that are still valid are reused. This requires the run.retry permission.`,
 			if a.output != "json" && started.Plan.ID != "" { // the response to a resent request does not list approvals
 				a.printRedeploySummary(a.stderr, started.Plan.Environment, render.Restart(&started.Plan))
 			}
-			if err := a.printRedeployment(req.Environment, "restarts", started, answer); err != nil {
+			if err := a.printRedeployment(req.Environment, "restart", started, answer); err != nil {
 				return err
 			}
 			return a.followRedeployment(cmd.Context(), started, wait)
@@ -182,7 +182,7 @@ func (a *app) printRedeployment(environment, verb string, started events.Redeplo
 	out := newRedeployOutput(environment, started.Plan)
 	out.Run, out.Record, out.Status = started.Run.ID, new(cmp.Or(answer.Record, started.Run.Records)), answer.Status
 	return printResult(a, out, func(redeployOutput) {
-		fmt.Fprintf(a.stdout, "run %s %s %s\n", oneLine(out.Run), verb, oneLine(environment))
+		fmt.Fprintf(a.stdout, "started run %s to %s %s\n", oneLine(out.Run), verb, oneLine(environment))
 	})
 }
 

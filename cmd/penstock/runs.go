@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 	"time"
@@ -56,7 +57,11 @@ func (a *app) runsCommand() *cobra.Command {
 				list.Runs = append(list.Runs, page.Runs...)
 				if list.Next = page.Next; page.Next == "" || !all && (!search || len(list.Runs) >= limit) {
 					list.Runs = nonNil(list.Runs) // encode as [] rather than null
-					return printResult(a, list, a.printRuns)
+					return printResult(a, list, func(list events.RunList) {
+						if a.printRuns(list); len(list.Runs) == 0 {
+							a.noteUnknownFilters(cmd.Context(), q)
+						}
+					})
 				}
 				if q.Cursor = page.Next; !all { // the server limits search time, so a page may be short
 					q.Limit = limit - len(list.Runs)
@@ -76,6 +81,28 @@ func (a *app) runsCommand() *cobra.Command {
 	f.StringVar(&since, "since", "", "only runs started since this `TIME`: 2026-11-23, 2026-11-23T18:00:00Z, or 7d for the last 7 days")
 	_ = cmd.RegisterFlagCompletionFunc("status", cobra.FixedCompletions(runStatusFilters, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
+}
+
+// noteUnknownFilters prints a note if the workflow or environment in q is not defined.
+// That is not an error, because runs outlive their definitions.
+func (a *app) noteUnknownFilters(ctx context.Context, q events.ListRuns) {
+	if q.Workflow == "" && q.Environment == "" {
+		return
+	}
+	list, err := fetch[events.Definitions](ctx, a, events.VerbDefinitions, nil)
+	if err != nil {
+		return
+	}
+	isUnknown := func(kind, name string) bool {
+		return name != "" && !slices.ContainsFunc(list.Definitions, func(d events.Definition) bool { return d.Kind == kind && d.Name == name })
+	}
+	if isUnknown(workflows.KindWorkflow, q.Workflow) {
+		a.printNote("workflow %q is not defined, or you are not allowed to read it\nhint: to list the workflows: penstock definitions", q.Workflow)
+	}
+	environment := q.Environment[strings.LastIndexByte(q.Environment, '@')+1:] // a flag release enters FLAG@ENVIRONMENT
+	if isUnknown(workflows.KindEnvironment, environment) {
+		a.printNote("environment %q is not defined\nhint: %s", environment, notFoundHints[events.MissingEnvironment])
+	}
 }
 
 // parsePastTime parses a date, a timestamp or a duration before now.

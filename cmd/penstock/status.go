@@ -28,8 +28,8 @@ func (a *app) printStatus(info events.ServerInfo) {
 		"Server", joinWords(info.Instance, info.Version), "Started", a.formatRelativeTime(&info.StartedAt, "ago"),
 		"NATS", info.NATS, "HTTP", info.HTTP, "Data", info.Data, "Owner", formatOwner(info),
 		"Runs", fmt.Sprintf("%d (%d waiting for user action)", info.Runs, info.Waiting))
-	if len(info.Untold) > 0 {
-		a.printUndelivered([]string{"notifications were not delivered for " + strings.Join(info.Untold, ", ") + "; see penstock why " + info.Untold[0]})
+	if len(info.Untold) > 0 { // the server lists only the newest runs
+		a.printUndelivered([]string{"Notifications were not delivered for recent runs, including " + render.And(info.Untold) + "; see penstock why " + info.Untold[0]})
 	}
 	if len(info.FlagDebts) > 0 {
 		printFields(a.stdout, "", "Stale flags", strings.Join(info.FlagDebts, ", ")+" (same value for all users); see penstock flags")

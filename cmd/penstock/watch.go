@@ -195,7 +195,7 @@ func (a *app) taskBlockedReason(run events.RunView) string {
 func formatProgressLine(working []events.TaskView, printed string, now time.Time) string {
 	var parts []string
 	for _, t := range working {
-		how := t.Status
+		how := taskStatusLabel(t.Status)
 		if t.Status == "running" && t.StartedAt != nil && now.Sub(*t.StartedAt) >= time.Second {
 			how = render.Duration(now.Sub(*t.StartedAt).Truncate(time.Second))
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 func (a *app) whyCommand() *cobra.Command {
@@ -47,11 +48,15 @@ func (a *app) printWhy(why events.WhyView) {
 	if from := formatOrigin(why.Run.Origin); from != "" {
 		fmt.Fprintf(a.stdout, "  defined in %s\n", oneLine(from))
 	}
-	for _, line := range why.Ended {
-		fmt.Fprintf(a.stdout, "  %s\n", oneLine(line))
+	for _, entry := range a.localizeDecisionTimes(why.Ended, why.Run.Decisions) {
+		lines := strings.Split(strings.TrimSpace(entry), "\n") // an error may end with a command's output
+		fmt.Fprintf(a.stdout, "  %s\n", oneLine(lines[0]))
+		for _, line := range lines[max(1, len(lines)-maxErrorOutputLines):] {
+			fmt.Fprintf(a.stdout, "    | %s\n", oneLine(line))
+		}
 	}
 	for _, r := range why.Waiting {
-		a.printWaitReason(r)
+		a.printWaitReason(r, why.Run.Decisions)
 	}
 	a.printOverrides(why.Run.Glass)
 	a.printUndelivered(why.Run.Untold)
@@ -73,8 +78,31 @@ func whyHeadline(why events.WhyView) string {
 		return render.OutcomeLabel(run.Outcome) + " in " + run.End.State
 	case len(why.Ended) > 0 && run.End.Cause == events.EndedByCancel:
 		return render.OutcomeLabel(run.Outcome)
+	case run.End.Cause == events.EndedByError && run.End.Message != "" && slices.ContainsFunc(why.Ended, func(line string) bool { return strings.Contains(line, run.End.Message) }):
+		return render.OutcomeLabel(run.Outcome)
 	}
 	return describeStatus(run)
+}
+
+// localizeDecisionTimes returns lines with the times of the decisions in the user's
+// time zone. The server writes them in UTC, in sentences that also have facts that a
+// DecisionView lacks, such as why an approval no longer counts.
+func (a *app) localizeDecisionTimes(lines []string, decisions []events.DecisionView) []string {
+	var pairs []string
+	for _, d := range decisions {
+		for _, t := range []*time.Time{&d.At, d.From} {
+			if t != nil { // the server may write a time with or without its date
+				local := " " + a.formatTime(*t)
+				pairs = append(pairs, " "+render.Clock{}.Time(*t), local, " "+render.Clock{Now: *t}.Time(*t), local)
+			}
+		}
+	}
+	replacer := strings.NewReplacer(pairs...)
+	localized := make([]string, len(lines))
+	for i, line := range lines {
+		localized[i] = replacer.Replace(line)
+	}
+	return localized
 }
 
 // printUndelivered prints the notifications that were not delivered.
@@ -99,8 +127,8 @@ func (a *app) describeWait(r events.WaitReason, asOf time.Time) (sentences []str
 }
 
 // printWaitReason prints one thing that a run is waiting for, followed by the details
-// that its description does not include.
-func (a *app) printWaitReason(r events.WaitReason) {
+// that its description does not include. decisions are those of the run.
+func (a *app) printWaitReason(r events.WaitReason, decisions []events.DecisionView) {
 	sentences, typed := a.describeWait(r, a.now())
 	fmt.Fprintf(a.stdout, "\n%s: %s\n", oneLine(r.State), colorize(a.stdout, "waiting", oneLine(sentences[0])))
 	for _, sentence := range sentences[1:] {
@@ -134,7 +162,7 @@ func (a *app) printWaitReason(r events.WaitReason) {
 		list("rule:", slices.DeleteFunc([]string{r.Rule}, isShown))
 		list("missing:", slices.DeleteFunc(slices.Clone(r.Missing), isShown))
 	}
-	list("received:", r.Have)
+	list("received:", a.localizeDecisionTimes(r.Have, decisions))
 	list("eligible:", sliceIfSet(strings.Join(r.Can, ", ")))
 	list("excluded:", r.Cannot)
 	listTime("since:", r.Since, "ago")
@@ -143,26 +171,48 @@ func (a *app) printWaitReason(r events.WaitReason) {
 	list("try:", r.Next)
 }
 
-// formatRuleResult returns whether a rule passes, fails or cannot be evaluated, or
-// its value if it is not a boolean.
-func formatRuleResult(r events.RuleReason) string {
-	switch {
-	case r.Error != "":
-		return "cannot be evaluated"
-	case r.Value == true:
-		return "passes"
-	case r.Value == false:
-		return "fails"
-	}
-	return formatCompactValue(r.Value)
+// ruleWording is the name of a condition, and its result when true and when false.
+type ruleWording struct{ subject, ifTrue, ifFalse string }
+
+// workflowConditions has the wording of the conditions that are named after a field
+// of a workflow.
+var workflowConditions = map[string]ruleWording{
+	"rule":   {"The approval rule", "passes", "fails"},
+	"auto":   {"The condition for automatic approval", "is met", "is not met"},
+	"reject": {"The condition for rejection", "is met", "is not met"},
+	"when":   {`The "when" condition`, "is met", "is not met"},
 }
 
-// approvalRuleDescriptions explains the special conditions of an approval.
-var approvalRuleDescriptions = map[string]string{"auto": "if it passes, no approval is needed", "reject": "if it passes, the change is rejected"}
+func isWorkflowRule(r events.RuleReason) bool {
+	return strings.HasPrefix(r.Of, workflows.KindWorkflow+"/")
+}
+
+func isQuorum(r events.RuleReason) bool { return r.Name == "quorum" && isWorkflowRule(r) }
+
+// describeRule returns the subject and the predicate of a sentence that gives a
+// rule's result.
+func describeRule(r events.RuleReason) (subject, result string) {
+	wording, ok := workflowConditions[r.Name]
+	switch {
+	case isQuorum(r):
+		wording = ruleWording{"The quorum (" + r.Source + ")", "is met", "is not met"}
+	case !ok || !isWorkflowRule(r):
+		wording = ruleWording{`Rule "` + r.Name + `"`, "passes", "fails"}
+	}
+	switch {
+	case r.Error != "":
+		return wording.subject, "cannot be evaluated"
+	case r.Value == true:
+		return wording.subject, wording.ifTrue
+	case r.Value == false:
+		return wording.subject, wording.ifFalse
+	}
+	return wording.subject, "evaluates to " + formatCompactValue(r.Value)
+}
 
 // printRule prints a rule's result, its inputs and what is missing.
 func (a *app) printRule(r events.RuleReason) {
-	word := formatRuleResult(r)
+	subject, result := describeRule(r)
 	color := ""
 	switch {
 	case r.Error != "":
@@ -172,15 +222,14 @@ func (a *app) printRule(r events.RuleReason) {
 	case r.Value == false:
 		color = "waiting"
 	}
-	name := r.Name
-	if meaning := approvalRuleDescriptions[name]; meaning != "" {
-		name += " (" + meaning + ")"
-	}
-	fmt.Fprintf(a.stdout, "  %s %s", oneLine(name), colorize(a.stdout, color, word))
+	fmt.Fprintf(a.stdout, "  %s %s", oneLine(subject), colorize(a.stdout, color, result))
 	if r.Missing != "" {
 		fmt.Fprintf(a.stdout, ": %s", oneLine(r.Missing))
 	}
-	fmt.Fprintf(a.stdout, "\n    %s\n", oneLine(r.Source))
+	fmt.Fprintln(a.stdout)
+	if !isQuorum(r) {
+		fmt.Fprintf(a.stdout, "    %s\n", oneLine(r.Source))
+	}
 	if r.Error != "" {
 		fmt.Fprintf(a.stdout, "    error: %s\n", oneLine(r.Error))
 	}

@@ -96,3 +96,44 @@ func TestWhy_UsesSentencesOfOlderServer(t *testing.T) {
 		}
 	}
 }
+
+func TestDecisionTimes_AreLocal(t *testing.T) {
+	var out strings.Builder
+	a := newApp(strings.NewReader(""), &out, &out)
+	a.now = func() time.Time { return now.In(time.FixedZone("PST", -8*60*60)) }
+	run := waitingRun()
+	run.Decisions = []events.DecisionView{{State: "approve", By: "li", Decision: events.Defer, At: ago(5 * time.Minute), From: ptr(now.Add(10 * time.Hour))}}
+	run.Waiting[0].Have = []string{"li (lead) approved at 14:55 UTC, effective Mar 3, 2026 01:00 UTC"}
+	a.printWhy(events.WhyView{Run: run, Waiting: run.Waiting})
+	a.printRun(run)
+	a.printApprovalSummary(run, run.Waiting[0], nil)
+	a.printWhy(events.WhyView{Run: run, Ended: []string{"li (lead) approved at Mar 2, 2026 14:55 UTC: fine"}})
+	for want, count := range map[string]int{"approved at 06:55 PST, effective 17:00 PST\n": 3, "approved, effective 17:00 PST": 1, "approved at 06:55 PST: fine\n": 1, "UTC": 0} {
+		if strings.Count(out.String(), want) != count {
+			t.Errorf("want %q %d times:\n%s", want, count, &out)
+		}
+	}
+}
+
+func TestWhy_ShowsErrorOnceWithOutputBelow(t *testing.T) {
+	f := newFakeEngine(t)
+	run := doneRun(events.Failed)
+	run.End = &events.EndReason{Cause: events.EndedByError, State: "build", Message: "sh failed with exit code 3"}
+	f.stubResults(events.VerbWhy, events.WhyView{Run: run, Ended: []string{"build failed: sh failed with exit code 3\noops"}})
+	if got := runCLI(t, "why", "k3f9"); strings.Count(got.out, "exit code 3") != 1 || !strings.HasSuffix(got.out, "exit code 3\n    | oops\n") {
+		t.Errorf("got:\n%s", got.out)
+	}
+}
+
+func TestDescribeRule(t *testing.T) {
+	for want, r := range map[string]events.RuleReason{
+		`Rule "never" fails`:                       {Name: "never", Of: "Environment/production", Value: false},
+		`Rule "reject" passes`:                     {Name: "reject", Of: "Policy/all", Value: true},
+		"The condition for rejection is not met":   {Name: "reject", Of: "Workflow/release", Value: false},
+		`The "when" condition cannot be evaluated`: {Name: "when", Of: "Workflow/release", Error: "no such key"},
+	} {
+		if subject, result := describeRule(r); subject+" "+result != want {
+			t.Errorf("got %q %q, want %q", subject, result, want)
+		}
+	}
+}

@@ -120,3 +120,13 @@ func TestHold_RequiresReasonAndSetsExpiry(t *testing.T) {
 		t.Errorf("held by %+v", hold)
 	}
 }
+
+func TestEnvironment_UnlockedWithQueue(t *testing.T) {
+	t.Parallel()
+	f := fakeWithShopEnvironment(fakeService{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "shop", Queue: []string{"r5", "r6"}}}}})
+	w := httpGet(newTestConsole(f), "marta's", "/environments/shop")
+	assertPageShows(t, w, "Unlocked; 2 runs are waiting to enter", "r5</a> is next")
+	if strings.Contains(w.Body.String(), "no runs queued") {
+		t.Error("the page says that no runs are queued")
+	}
+}

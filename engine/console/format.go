@@ -117,10 +117,11 @@ var templateFuncs = template.FuncMap{
 		first, _ := utf8.DecodeRuneInString(name)
 		return string(unicode.ToUpper(first))
 	},
-	"count":  render.Count,
-	"plural": countWithVerb,
-	"said":   describeDecision,
-	"mark":   render.Mark,
+	"count":     render.Count,
+	"plural":    countWithVerb,
+	"effective": effectiveTime,
+	"said":      describeDecision,
+	"mark":      render.Mark,
 }
 
 // countWithVerb is like render.Count for a phrase whose verb agrees with the number,

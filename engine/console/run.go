@@ -145,7 +145,8 @@ type activityItem struct {
 var activityEventTypes = []string{events.RunStarted, events.RunFinished, events.RunHeld, events.RunAuthors, events.RunPaused, events.RunResumed, events.RunRetried,
 	events.RunHeard, events.RunEmitted, events.StateLeft, events.GateEvaluated, events.ApprovalRequested, events.ApprovalDecided, events.ApprovalRefused, events.ApprovalStale,
 	events.ApprovalEscalated, events.CommandRefused, events.EnvironmentClosed, events.EnvironmentDeployed, events.GlassBroken, events.GlassReviewed,
-	events.DeploymentStep, events.DeploymentJudged, events.DeploymentSkipped, events.DeploymentWarning, events.EffectUndone, events.ChildStarted}
+	events.DeploymentStep, events.DeploymentJudged, events.DeploymentSkipped, events.DeploymentWarning, events.EffectUndone, events.ChildStarted,
+	events.MemberLeft, events.NotificationFailed}
 
 // maxActivityItems limits the activity list. The record page has the full history.
 const maxActivityItems = 200
@@ -171,8 +172,10 @@ func newActivityItem(e *events.Event, h *events.Happening) activityItem {
 		t.Icon = "flag"
 	case events.ApprovalRequested:
 		t.Tone, t.Icon = "people", "person"
-	case events.DeploymentSkipped, events.DeploymentWarning:
+	case events.DeploymentSkipped, events.DeploymentWarning, events.MemberLeft:
 		t.Tone, t.Icon = "people", "warn"
+	case events.NotificationFailed:
+		t.Tone, t.Icon = "bad", "warn"
 	case events.ApprovalDecided:
 		t.Icon = "person"
 	case events.ApprovalRefused, events.CommandRefused:

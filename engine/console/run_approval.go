@@ -111,7 +111,10 @@ func submitDecision(v *userRequest) (string, error) {
 		return "", httpErrorf(http.StatusConflict, "your decision was not recorded, because the request changed after you loaded the page: %s. Review it and decide again",
 			strings.Join(describeBoundChanges(v.PostFormValue("shown"), open.Bound), "; "))
 	}
-	_, err = v.callService(events.VerbDecide, d)
+	answer, err := v.callService(events.VerbDecide, d)
+	if err != nil && (answer.Code == events.CodeDenied || answer.Code == events.CodeConflict) {
+		return to, httpErrorf(httpStatusOf(err), "Your decision was not accepted: %v", err)
+	}
 	return to, err
 }
 
@@ -125,6 +128,15 @@ func describeDecision(d events.DecisionView) string {
 		return render.Decision(events.Approve)
 	}
 	return render.Decision(d.Decision)
+}
+
+// effectiveTime returns when a deferred approval takes effect. It returns nil for
+// other decisions, and for an approval that was deferred only by undoWindow.
+func effectiveTime(d events.DecisionView) *time.Time {
+	if d.From == nil || d.From.Sub(d.At) <= undoWindow+time.Second { // allow for rounding and clock differences
+		return nil
+	}
+	return d.From
 }
 
 // describeBoundChanges lists the values that differ between shown, the JSON that the

@@ -17,7 +17,7 @@ type progressNode struct {
 	Icon  string
 	Small []string
 	Since *time.Time // when the run entered the state; set only for the current one
-	Is    string     // status text for screen readers
+	Is    string     // status text for screen readers; empty if Small has the status
 	Fold  int        // number of collapsed states that the node represents, or 0
 }
 
@@ -63,7 +63,7 @@ func enteredNode(r *events.RunView, s events.Step, last bool) progressNode {
 	}
 	switch {
 	case s.Outcome != "" && s.Outcome != events.Succeeded && s.Kind != "final":
-		p.Class, p.Icon, p.Is = "now bad", "x", render.Outcome(s.Outcome)
+		p.Class, p.Icon, p.Is = "now bad", "x", ""
 		if s.Outcome == events.Superseded { // a superseded run is not shown as failed
 			p.Class, p.Icon = "now still", "slash"
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -223,4 +224,46 @@ func TestRun_ShowsTimeBreakdownWhenFinished(t *testing.T) {
 	r.Status, r.Outcome, r.EndedAt, r.Path[1].LeftAt, r.Path[1].Outcome = "done", "succeeded", &end, &end, "succeeded"
 	f[events.VerbGet] = r
 	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs/r1"), `x="0.0" width="248.0"`, "build: 1m", `class="f-people" x="250.0" width="748.0"`, "1m running", "3m waiting for approval")
+}
+
+func TestRun_ShowsWhenDeferredApprovalTakesEffect(t *testing.T) {
+	t.Parallel()
+	f := fakeWithWaitingRun()
+	at := time.Now()
+	deferred := func(by string, delay time.Duration) events.DecisionView {
+		return events.DecisionView{State: "approve", Visit: 1, By: by, Decision: events.Defer, At: at, From: new(at.Add(delay))}
+	}
+	changeRun(f, func(r *events.RunView) {
+		r.Decisions = []events.DecisionView{deferred("li", time.Hour), deferred("zoe", undoWindow)}
+	})
+	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs/r1"),
+		"<b>li</b> approved at", ", effective "+string(localTimeHTML(at.Add(time.Hour))), "<b>zoe</b> approved at "+string(localTimeHTML(at))+"</div>")
+}
+
+func TestRun_ShowsUndeliveredNotificationsAndSkippedMembers(t *testing.T) {
+	t.Parallel()
+	f := fakeWithWaitingRun()
+	changeRun(f, func(r *events.RunView) { r.Untold = []string{"Gave up on a notification to all"} })
+	f[events.VerbEvents] = func(body []byte) any {
+		var q events.ReadEvents
+		if err := json.Unmarshal(body, &q); err != nil {
+			return err
+		}
+		return events.EventPage{Events: slices.DeleteFunc([]events.Event{
+			{Type: events.MemberLeft, Data: json.RawMessage(`{"state":"ship.eu"}`)},
+			{Type: events.NotificationFailed, Data: json.RawMessage(`{"channel":"all"}`)},
+		}, func(e events.Event) bool { return !slices.Contains(q.Types, e.Type) })}
+	}
+	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs/r1"), "Gave up on a notification to all.", "Activity", "Could not notify all", "Skipped ship.eu")
+}
+
+func TestDecision_RefusalSaysSo(t *testing.T) {
+	t.Parallel()
+	f := fakeWithWaitingRun()
+	f[events.VerbDecide] = events.Answer{Status: events.StatusRefused, Code: events.CodeDenied, Reason: "marta started this run"}
+	w := postForm(newTestConsole(f), "/runs/r1/decide", url.Values{"do": {"approve"}, "state": {"approve"}, "content": {"sha256:now"}})
+	if w.Code != 403 {
+		t.Errorf("status %d", w.Code)
+	}
+	assertPageShows(t, w, "Your decision was not accepted: marta started this run.")
 }
