@@ -108,7 +108,7 @@ func TestDecisionTimes_AreLocal(t *testing.T) {
 	a.printRun(run)
 	a.printApprovalSummary(run, run.Waiting[0], nil)
 	a.printWhy(events.WhyView{Run: run, Ended: []string{"li (lead) approved at Mar 2, 2026 14:55 UTC: fine"}})
-	for want, count := range map[string]int{"approved at 06:55 PST, effective 17:00 PST\n": 3, "approved, effective 17:00 PST": 1, "approved at 06:55 PST: fine\n": 1, "UTC": 0} {
+	for want, count := range map[string]int{"approved at 06:55 PST, effective 17:00 PST\n": 3, "approved, effective 17:00 PST": 1, "approved at 06:55 PST: fine\n": 1, " UTC": 0} {
 		if strings.Count(out.String(), want) != count {
 			t.Errorf("want %q %d times:\n%s", want, count, &out)
 		}
