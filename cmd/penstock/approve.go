@@ -340,8 +340,10 @@ var decisionNouns = map[string]string{events.Approve: "approval", events.Defer: 
 // decisionFailure converts the error from submitting d to a failure with a hint.
 func decisionFailure(err error, d events.Decide) error {
 	f := asFailure(context.Background(), err)
+	// A denial already says that the user cannot decide. After other errors, such as a
+	// timeout, the decision may have been recorded.
 	switch f.code {
-	case events.CodeDenied, events.CodeConflict, events.CodeInvalid, events.CodeNotFound: // after other errors, such as a timeout, the decision may have been recorded
+	case events.CodeConflict, events.CodeInvalid, events.CodeNotFound:
 		f.message = "your " + decisionNouns[d.Decision] + " was not accepted: " + f.message
 	}
 	if f.hint != "" {

@@ -92,12 +92,15 @@ func TestReject_SendsGivenContentDigest(t *testing.T) {
 	if d := lastRequest[events.Decide](f, events.VerbDecide); got.code != exitFailed || d.Content != "sha256:old" || d.Decision != events.Reject {
 		t.Errorf("exit %d, sent %+v\n%s", got.code, d, got.stderr)
 	}
+	if want := "penstock: your rejection was not accepted: what is approved has changed"; !strings.Contains(got.stderr, want) {
+		t.Errorf("want %q:\n%s", want, got.stderr)
+	}
 }
 
 func TestApprove_DeniedExitsWith4(t *testing.T) {
 	f := newFakeWithWaitingRun(t)
 	f.stubResults(events.VerbWhy, whyPendingApproval())
-	f.stubError(events.VerbDecide, events.CodeDenied, "ana is an author of the change")
+	f.stubError(events.VerbDecide, events.CodeDenied, "ana cannot decide on this approval: ana is an author of this change")
 	args := []string{"approve", "k3f9"}
 	checkGolden(t, "approve-denied", args, runCLI(t, args...))
 }

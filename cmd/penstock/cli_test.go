@@ -609,3 +609,17 @@ func TestChangeNotes_GiveReasonOnce(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestEndedRun_ShowsSkippedMembers(t *testing.T) {
+	f := newFakeEngine(t)
+	run := doneRun(events.Succeeded)
+	run.End = &events.EndReason{Cause: events.EndedInState, Message: "released", Skipped: []events.SkippedMembers{{State: "rollout", Count: 1, Members: []string{"eu"}}}}
+	f.stubResults(events.VerbList, events.RunList{Runs: []events.RunView{run}})
+	f.stubResults(events.VerbGet, run)
+	f.stubResults(events.VerbWhy, events.WhyView{Run: run, Ended: []string{"rollout succeeded"}})
+	for _, args := range [][]string{{"runs"}, {"get", runID}, {"why", runID}} {
+		if got := runCLI(t, args...); !strings.Contains(got.out, "eu was skipped in rollout") {
+			t.Errorf("%v:\n%s", args, got.out)
+		}
+	}
+}

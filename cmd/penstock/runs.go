@@ -148,12 +148,17 @@ var activityLabels = map[string]string{events.DoingPeople: "needs approval", eve
 // maxEndMessageLength is the number of characters of a run's end message in a list.
 const maxEndMessageLength = 80
 
-// endMessage returns the reason that a run ended, without its outcome and state.
+// endMessage returns the reason that a run ended, without its outcome and state,
+// followed by any skipped members and failed cleanup tasks.
 func endMessage(r events.RunView) string {
-	if r.End != nil && r.End.Cause != events.EndedInState {
-		return render.Truncate(r.End.Message, maxEndMessageLength)
+	if r.End == nil {
+		return r.Message
 	}
-	return r.Message
+	message := r.Message
+	if r.End.Cause != events.EndedInState {
+		message = render.Truncate(r.End.Message, maxEndMessageLength)
+	}
+	return strings.Join(slices.Concat(sliceIfSet(message), sliceIfSet(render.Caveats(*r.End))), "; ")
 }
 
 // displayStatus returns a run's outcome if it has ended, and its status otherwise.

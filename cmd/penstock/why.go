@@ -78,7 +78,7 @@ func whyHeadline(why events.WhyView) string {
 		return render.OutcomeLabel(run.Outcome) + " in " + run.End.State
 	case len(why.Ended) > 0 && run.End.Cause == events.EndedByCancel:
 		return render.OutcomeLabel(run.Outcome)
-	case run.End.Cause == events.EndedByError && run.End.Message != "" && slices.ContainsFunc(why.Ended, func(line string) bool { return strings.Contains(line, run.End.Message) }):
+	case run.End.Cause != events.EndedInState && run.End.Message != "" && slices.ContainsFunc(why.Ended, func(line string) bool { return strings.Contains(line, run.End.Message) }):
 		return render.OutcomeLabel(run.Outcome)
 	}
 	return describeStatus(run)

@@ -54,14 +54,14 @@ func runBadge(r events.RunView) badge {
 }
 
 // statusReason returns a one-line explanation of a run's status. If the run ended
-// with its own message, it returns only that message, because the badge already
-// shows the outcome.
+// with its own message and no caveats, it returns only that message, because the
+// badge already shows the outcome.
 func statusReason(r events.RunView) string {
 	end := r.End
 	switch {
 	case end == nil:
 		return cmp.Or(r.Short, r.State)
-	case end.Message == "" || end.Cause == events.EndedByCancel || end.Cause == events.EndedByState:
+	case end.Message == "" || end.Cause == events.EndedByCancel || end.Cause == events.EndedByState || render.Caveats(*end) != "":
 		return render.End(r.Outcome, *end)
 	}
 	return end.Message

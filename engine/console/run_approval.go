@@ -112,8 +112,8 @@ func submitDecision(v *userRequest) (string, error) {
 			strings.Join(describeBoundChanges(v.PostFormValue("shown"), open.Bound), "; "))
 	}
 	answer, err := v.callService(events.VerbDecide, d)
-	if err != nil && (answer.Code == events.CodeDenied || answer.Code == events.CodeConflict) {
-		return to, httpErrorf(httpStatusOf(err), "Your decision was not accepted: %v", err)
+	if err != nil && answer.Code == events.CodeConflict { // a denial already says that the user cannot decide
+		return to, httpErrorf(httpStatusOf(err), "your decision was not accepted: %v", err)
 	}
 	return to, err
 }

@@ -260,10 +260,10 @@ func TestRun_ShowsUndeliveredNotificationsAndSkippedMembers(t *testing.T) {
 func TestDecision_RefusalSaysSo(t *testing.T) {
 	t.Parallel()
 	f := fakeWithWaitingRun()
-	f[events.VerbDecide] = events.Answer{Status: events.StatusRefused, Code: events.CodeDenied, Reason: "marta started this run"}
+	f[events.VerbDecide] = events.Answer{Status: events.StatusRefused, Code: events.CodeConflict, Reason: "marta has already approved"}
 	w := postForm(newTestConsole(f), "/runs/r1/decide", url.Values{"do": {"approve"}, "state": {"approve"}, "content": {"sha256:now"}})
-	if w.Code != 403 {
+	if w.Code != 409 {
 		t.Errorf("status %d", w.Code)
 	}
-	assertPageShows(t, w, "Your decision was not accepted: marta started this run.")
+	assertPageShows(t, w, "Your decision was not accepted: marta has already approved.")
 }

@@ -30,3 +30,10 @@ func TestRunList_FiltersFromURL(t *testing.T) {
 	body = httpGet(h, "marta's", "/runs?workflow=mail&status=failed&cursor=r9").Body.String()
 	assertContainsAll(t, body, `href="/runs?workflow=mail">All`, `href="/runs?mine=true&amp;workflow=mail"`, `href="/runs?by=marta&amp;status=failed&amp;workflow=mail"`)
 }
+
+func TestRuns_ShowFailedCleanup(t *testing.T) {
+	t.Parallel()
+	end := &events.EndReason{Cause: events.EndedInState, Message: "released", FailedFinally: []events.FailedTask{{Task: "finally.1", Outcome: events.Failed}}}
+	f := fakeService{events.VerbList: events.RunList{Runs: []events.RunView{{ID: "r1", Title: "shop", Status: "done", Outcome: events.Succeeded, End: end}}}}
+	assertPageShows(t, httpGet(newTestConsole(f), "marta's", "/runs"), "released", "cleanup task finally.1 failed")
+}
