@@ -263,7 +263,7 @@ type PersonView struct {
 	Roles  []string `json:"roles,omitempty"`  // the roles that they would decide with
 	Can    bool     `json:"can"`              // whether their approval would count now
 	Code   string   `json:"code,omitempty"`   // why the user or group cannot decide: permission, role, author, authors, starter, excluded, decided, delegated or credential
-	Reason string   `json:"reason,omitempty"` // human-readable form of code
+	Reason string   `json:"reason,omitempty"` // code as a sentence; WaitReason.Cannot has the text to show to users
 }
 
 // Reasons why a user cannot decide on an approval.
@@ -297,6 +297,7 @@ type RuleReason struct {
 	Parts    []EvaluationPart `json:"parts,omitempty"`    // the evaluated subexpressions, outermost first
 	Residual string           `json:"residual,omitempty"` // the part of the expression that still depends on approvers
 	Missing  string           `json:"missing,omitempty"`  // description of what the condition still needs
+	Seat     *SeatView        `json:"seat,omitempty"`     // for a quorum: the role and the number of approvers
 }
 
 // WhyView explains what a run is waiting for, or why it ended as it did.

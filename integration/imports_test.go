@@ -71,8 +71,8 @@ var libraryRules = []struct {
 	{"github.com/nats-io/nats-server", []string{"engine/internal/broker", "engine/internal/bench", "engine/internal/testing/natstest", "integration"}, true}, // bench runs a bare server as its baseline
 	{"github.com/nats-io/", []string{"events/bus", "engine", "engine/internal/..."}, true},                                                                   // the engine package embeds the NATS server
 	{"cel.dev/", []string{"workflows/parse"}, false},
-	{"github.com/google/cel-go", nil, false}, // the old module path, whose versions do not always enforce cost limits
-	{"go.yaml.in/", []string{"workflows/parse"}, false},
+	{"github.com/google/cel-go", nil, false},                                     // the old module path, whose versions do not always enforce cost limits
+	{"go.yaml.in/", []string{"workflows/parse", "workers/deploy/docker"}, false}, // docker-compose 1.x prints its model only as YAML
 	{"gopkg.in/yaml", nil, false},
 	{"github.com/goccy/go-yaml", nil, false},
 	{"github.com/slack-go/", []string{"engine/internal/connect/slack"}, false},

@@ -227,7 +227,7 @@ func describeScope(p *Permission, r Resource) string {
 	if !named {
 		return ""
 	}
-	return p.Limits()
+	return p.describeLimits()
 }
 
 // maxCitedUsers is the maximum number of users that an explanation lists for one
@@ -251,7 +251,7 @@ func (c *Catalog) explainNearMisses(q Question, missed []nearMiss) string {
 	for _, m := range missed[:min(len(missed), maxCitedPermissions)] {
 		text := fmt.Sprintf("%s gives %s %s for %s only", c.permissionLocation(m.permission), q.Who, m.action, m.scope)
 		if m.scope == "" {
-			text = fmt.Sprintf("%s is limited to %s and does not give %s %s", c.permissionLocation(m.permission), m.permission.Limits(), q.Who, m.action)
+			text = fmt.Sprintf("%s is limited to %s and does not give %s %s", c.permissionLocation(m.permission), m.permission.describeLimits(), q.Who, m.action)
 		}
 		if m.why != "" {
 			text += ", and " + m.why

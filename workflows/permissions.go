@@ -370,7 +370,28 @@ func (c *Catalog) LineAt(p *Permission) Pos {
 }
 
 // Limits describes the limits of the permission, or returns "" if it has none.
+// The result is Grant.For in the API, which scripts compare.
 func (p *Permission) Limits() string {
+	if p.CoversNothing() {
+		return "nothing"
+	}
+	var limits []string
+	add := func(noun string, patterns []string) {
+		if len(patterns) > 0 {
+			limits = append(limits, noun+" "+strings.Join(slices.Sorted(slices.Values(patterns)), ", "))
+		}
+	}
+	add("workflows", p.Workflows)
+	add("definitions", p.Definitions)
+	add("environments", p.Environments)
+	for _, name := range sortedKeys(p.Labels) {
+		limits = append(limits, "environments with "+name+": "+p.Labels[name])
+	}
+	return strings.Join(limits, " and ")
+}
+
+// describeLimits is like Limits, but worded for use in a sentence.
+func (p *Permission) describeLimits() string {
 	if p.CoversNothing() {
 		return "nothing"
 	}

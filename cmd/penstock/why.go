@@ -195,7 +195,7 @@ func describeRule(r events.RuleReason) (subject, result string) {
 	wording, ok := workflowConditions[r.Name]
 	switch {
 	case isQuorum(r):
-		wording = ruleWording{"The quorum (" + r.Source + ")", "is met", "is not met"}
+		wording = ruleWording{"The quorum (" + render.Condition(r) + ")", "is met", "is not met"}
 	case !ok || !isWorkflowRule(r):
 		wording = ruleWording{`Rule "` + r.Name + `"`, "passes", "fails"}
 	}

@@ -238,9 +238,9 @@ func loadDefinitionChanges(v *userRequest) definitionLogBody {
 	return b
 }
 
-// handleCSV registers a CSV download. It contains every row that matches the filters
+// sheet registers a CSV download. It contains every row that matches the filters
 // of the corresponding audit page, oldest first.
-func (c *console) handleCSV(pattern, file string, write func(*userRequest, io.Writer) error) {
+func (c *console) sheet(pattern, file string, write func(*userRequest, io.Writer) error) {
 	c.mux.HandleFunc(pattern, c.requireSignIn(func(w http.ResponseWriter, v *userRequest) {
 		var b bytes.Buffer
 		if err := write(v, &b); err != nil && v.pageErr == nil {

@@ -55,9 +55,9 @@ type templateData struct {
 // user's permissions determine the content.
 type pageBuilder func(*userRequest) page
 
-// handlePage registers a route. Requests that accept text/event-stream get live
+// page registers a route. Requests that accept text/event-stream get live
 // updates instead of HTML.
-func (c *console) handlePage(pattern string, build pageBuilder) {
+func (c *console) page(pattern string, build pageBuilder) {
 	show := gzhttp.GzipHandler(c.requireSignIn(func(w http.ResponseWriter, v *userRequest) {
 		p, err := v.buildPage(build)
 		if err != nil {

@@ -33,8 +33,8 @@ type runBody struct {
 
 // registerRunRoutes registers the pages and form handlers for a run.
 func (c *console) registerRunRoutes() {
-	c.handlePage("GET /runs/{run}", runPage)
-	c.handlePage("GET /runs/{run}/record", recordPage)
+	c.page("GET /runs/{run}", runPage)
+	c.page("GET /runs/{run}/record", recordPage)
 	c.handleForm("POST /runs/{run}/decide", "decide", runPage, submitDecision)
 	c.handleForm("POST /runs/{run}/do", "do", runPage, performRunAction)
 	c.mux.HandleFunc("GET /runs/{run}/lines", c.requireSignIn(serveLogLines))

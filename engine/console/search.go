@@ -30,7 +30,7 @@ var quickLinks = []searchResult{
 // registerSearch registers the search page and the endpoint that returns results to
 // the search dialog as the user types.
 func (c *console) registerSearch() {
-	c.handlePage("GET /jump", func(v *userRequest) page {
+	c.page("GET /jump", func(v *userRequest) page {
 		return page{Name: "jump", Title: "Search", Body: searchBody{v.FormValue("q"), v.search(v.FormValue("q"))}}
 	})
 	c.mux.HandleFunc("GET /jump/hits", c.requireSignIn(func(w http.ResponseWriter, v *userRequest) {

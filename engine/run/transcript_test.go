@@ -19,6 +19,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
@@ -506,7 +507,7 @@ func (p *scriptPlayer) printRules(rules []events.RuleReason) {
 	for _, r := range rules {
 		gives := chooseString(fmt.Sprint("gives ", r.Value), "gives no value: "+r.Error, r.Error != "")
 		fmt.Fprintf(&p.out, "    %s of %s %s%s\n", r.Name, r.Of, gives, chooseString("", ": "+r.Missing, r.Missing != ""))
-		fmt.Fprintf(&p.out, "      %s\n", r.Source)
+		fmt.Fprintf(&p.out, "      %s\n", render.Condition(r))
 		for _, part := range r.Parts {
 			if part.Depth > 0 {
 				fmt.Fprintf(&p.out, "      %s%s = %s%s\n", strings.Repeat("  ", part.Depth), part.Source, record.Text(part.Value), chooseString("", " ("+part.Error+")", part.Error != ""))

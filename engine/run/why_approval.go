@@ -22,7 +22,7 @@ func (x *step) explainApproval(a *Approval) events.WaitReason {
 		switch {
 		case rule.Of == x.workflowDocName() && (rule.Name == "auto" || rule.Name == "reject"):
 		case rule.Of == x.workflowDocName() && (rule.Name == "rule" || rule.Name == "quorum"):
-			rules = append(rules, rule.Source)
+			rules = append(rules, render.Condition(rule))
 		case rule.Of == x.workflowDocName():
 			rules = append(rules, rule.Name+" "+rule.Source)
 		default:
@@ -96,9 +96,9 @@ func (x *step) explainApprovalRules(a *Approval) []events.RuleReason {
 		people := x.approvalScope(a)
 		for i, empty := range unfilledSeats(spec.Quorum, activeDecisions(a.Said, events.Approve, x.now)) {
 			seat := spec.Quorum[i]
-			r := events.RuleReason{Name: "quorum", Of: x.workflowDocName(), Source: render.Count(seat.Count, "approval") + " from " + seat.Role, Value: empty == 0}
-			r.Missing = render.MissingApprovals(events.SeatView{Role: seat.Role, Count: seat.Count, Taken: seat.Count - empty})
-			rules = append(rules, r)
+			view := events.SeatView{Role: seat.Role, Count: seat.Count, Taken: seat.Count - empty}
+			rules = append(rules, events.RuleReason{Name: "quorum", Of: x.workflowDocName(), Source: stableQuorumSource(seat), Value: empty == 0,
+				Missing: render.MissingApprovals(view), Seat: &view})
 		}
 		for _, e := range []struct {
 			name string
@@ -217,7 +217,7 @@ func (x *step) addEligibleApprovers(a *Approval, r *events.WaitReason) {
 			r.Cannot = append(r.Cannot, why)
 		}
 		if x.forQuery {
-			r.People = append(r.People, events.PersonView{User: who, Roles: roles, Can: why == "", Code: code, Reason: why})
+			r.People = append(r.People, events.PersonView{User: who, Roles: roles, Can: why == "", Code: code, Reason: x.stableIneligibleReason(a, code, who, roles)})
 		}
 	}
 	for _, doc := range x.d.Now.Roles {

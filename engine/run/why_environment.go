@@ -2,7 +2,6 @@ package run
 
 import (
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -54,7 +53,7 @@ func (x *step) explainEnvironmentWait(t *Task, r *events.WaitReason) {
 		}
 	}
 	if e := x.d.Now.Environment(t.Env); e != nil && e.Spec.BreakGlass != nil && r.What != events.WaitLock {
-		r.Can = append(r.Can, render.Or(e.Spec.BreakGlass.Roles)+" (with an emergency override)")
+		r.Can = append(r.Can, stableOverrideEntry(e.Spec.BreakGlass.Roles))
 	}
 }
 

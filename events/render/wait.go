@@ -323,3 +323,12 @@ func MissingApprovals(s events.SeatView) string {
 	}
 	return "needs " + Count(missing, noun) + " from " + s.Role
 }
+
+// Condition returns a rule's expression, or for a quorum the approvals that it
+// requires, such as "2 approvals from release-manager".
+func Condition(r events.RuleReason) string {
+	if r.Seat == nil {
+		return r.Source
+	}
+	return Count(r.Seat.Count, "approval") + " from " + r.Seat.Role
+}

@@ -131,8 +131,8 @@ func expandGrants(list []*workflows.Permission) map[grant]bool {
 			}
 		}
 		add(subjectRole, p.Roles, p.Allow)
-		add(subjectSource, p.Sources, []string{"apply definitions"})
-		add(subjectPool, p.Pools, []string{"run tasks"})
+		add(subjectSource, p.Sources, []string{"bring"})
+		add(subjectPool, p.Pools, []string{"take tasks"})
 	}
 	return all
 }
@@ -152,7 +152,8 @@ func (g grant) covers(o grant) bool {
 
 // diffPermissions reports added and removed grants, with one change for the actions
 // that share a subject and limits. A pool's first permission restricts it, and
-// removing its last one lifts the restriction.
+// removing its last one lifts the restriction. Scripts compare these descriptions in
+// the audit log, so their wording must not change.
 func (d *differ) diffPermissions(before, after []*workflows.Permission) {
 	a, b := expandGrants(before), expandGrants(after)
 	named := func(in map[grant]bool, who subject) bool {
@@ -175,7 +176,7 @@ func (d *differ) diffPermissions(before, after []*workflows.Permission) {
 			slices.Sort(actions)
 			for i, action := range actions {
 				if action == workflows.ActEverything {
-					actions[i] = "do everything"
+					actions[i] = "everything"
 				}
 			}
 			limited := ""

@@ -129,7 +129,7 @@ func TestListRuns_SummarizesStatus(t *testing.T) {
 	var why events.WhyView
 	s.asAdmin(events.VerbWhy, events.GetRun{Run: start("asks")}, &why)
 	people := []events.PersonView{
-		{User: "ana", Roles: []string{"developers"}, Code: events.CannotPermission, Reason: "ana is not allowed to approve runs of asks: no permission grants it to the role developers"},
+		{User: "ana", Roles: []string{"developers"}, Code: events.CannotPermission, Reason: "ana may not approve runs of asks: no permission for developers"},
 		{User: "jonas", Roles: []string{"managers"}, Code: events.CannotCredential, Reason: "jonas has no credential"},
 		{User: "marta", Roles: []string{"managers"}, Can: true},
 	}

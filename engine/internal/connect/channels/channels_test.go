@@ -165,7 +165,7 @@ func TestDigest_ReportsEachRunOnce(t *testing.T) {
 	o.sendErr = nil
 	text := "Runs since Dec 23, 2026 09:00 UTC: 1 failed, 1 rejected, 1 succeeded\n" +
 		"two: ended failed https://p.example/runs/r2\nthree: since then rejected https://p.example/runs/r3\none: ended succeeded https://p.example/runs/r1"
-	assertSent(t, digests(), fmt.Sprintf("Digest for daily daily: digest %d false %s", due().Unix(), text))
+	assertSent(t, digests(), fmt.Sprintf("Digest of daily daily: digest %d false %s", due().Unix(), text))
 	assertSent(t, digests())
 	o.now = o.now.Add(24 * time.Hour)
 	assertSent(t, digests()) // no digest is sent without new runs

@@ -159,7 +159,7 @@ func (m *Mirror) postDigest(ctx context.Context, ch *workflows.Channel, d digest
 	}
 	name := ch.Metadata.Name
 	tell := record.Tell{Channel: name, Text: m.formatDigest(ch.Spec.Digest, d.Since, items)}
-	if err := m.Post(ctx, fmt.Sprintf("digest %d", d.At.Unix()), "Digest for "+name, tell); err != nil {
+	if err := m.Post(ctx, fmt.Sprintf("digest %d", d.At.Unix()), "Digest of "+name, tell); err != nil {
 		return err
 	}
 	for _, i := range items {
