@@ -255,7 +255,7 @@ func TestStartRun_ReportsAllInputErrors(t *testing.T) {
 	b.assertRejected(t, b.marta, events.VerbStart, start("simple", nil), events.CodeInvalid, `input "change" is required (string)`)
 	b.assertRejected(t, b.marta, events.VerbStart, start("simple", map[string]any{"change": "UPPER", "count": "lots", "chnage": "x"}), events.CodeInvalid,
 		`"UPPER" does not match the pattern`, `input "count"`, `input "chnage" is unknown`, "the workflow accepts change and count")
-	b.assertRejected(t, b.marta, events.VerbStart, events.StartRun{Workflow: "simple"}, events.CodeInvalid, "ID", "required")
+	b.assertRejected(t, b.marta, events.VerbStart, events.StartRun{Workflow: "simple"}, events.CodeInvalid, `"id" is required`, "required")
 	b.assertRejected(t, b.login(bus.KindUser, "nobody"), events.VerbStart, start("simple", map[string]any{"change": "x"}), events.CodeDenied, "nobody is not allowed to start simple")
 	b.assertRejected(t, b.marta, events.VerbGet, events.GetRun{Run: "zzzz"}, events.CodeNotFound, `run "zzzz" not found`)
 	b.assertRejected(t, b.marta, "run.fly", nil, events.CodeNotFound, `unknown verb "run.fly"`)
@@ -599,7 +599,7 @@ func TestInvalidVotes_AreRejectedAndRecorded(t *testing.T) {
 	b.assertRejected(t, b.marta, events.VerbDecide, elsewhere, events.CodeConflict, "in state ask, not done")
 	maybe := decide(first, content)
 	maybe.Decision = "maybe"
-	b.assertRejected(t, b.marta, events.VerbDecide, maybe, events.CodeInvalid, "Decision")
+	b.assertRejected(t, b.marta, events.VerbDecide, maybe, events.CodeInvalid, `"decision" must be`)
 
 	yes := decide(first, content)
 	b.mustRequest(b.marta, events.VerbDecide, yes, nil)
