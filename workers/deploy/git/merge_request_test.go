@@ -86,7 +86,7 @@ func TestMergeRequest_FailedLiveCheckReverts(t *testing.T) {
 	if r := f.do(ctx, job); r.Outcome != events.TimedOut || !undone(r) || f.git("rev-parse", "main:"+file) != before {
 		t.Errorf("%s %+v\n%s", r.Outcome, r.Error, f.git("log", "main"))
 	}
-	if f.wantCleanedUp(2); !strings.HasPrefix(f.pulls[1].title, "Take shop@sha256:222222222222 back") {
+	if f.wantCleanedUp(2); f.pulls[1].title != "Revert shop@sha256:222222222222 in production" {
 		t.Error(f.pulls[1].title)
 	}
 }
