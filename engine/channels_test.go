@@ -39,7 +39,7 @@ func TestChannel_NotifiedOfSubscribedRuns(t *testing.T) {
 	})
 	after := start("after")
 	var told []string
-	eventually(t, "the channel hears of the run", func() bool {
+	eventually(t, "the channel is notified about the run", func() bool {
 		told = slices.DeleteFunc(m.publishedEvents(t), func(e string) bool { return !strings.Contains(e, events.Notification) })
 		return len(told) > 0
 	})

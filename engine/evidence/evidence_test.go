@@ -180,11 +180,11 @@ func TestVerify_DetectsChangedBytes(t *testing.T) {
 		for _, i := range at {
 			files[name] = bytes.Clone(good)
 			files[name][i] ^= 1 << rng.IntN(8)
-			anew, err := writeZip(files, time.UnixMilli(1e12))
+			rewritten, err := writeZip(files, time.UnixMilli(1e12))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if r, err := Verify(anew); err == nil && r.OK {
+			if r, err := Verify(rewritten); err == nil && r.OK {
 				t.Errorf("byte %d of %s was changed, and nothing noticed", i, name)
 			}
 		}

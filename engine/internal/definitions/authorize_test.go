@@ -182,7 +182,7 @@ func TestApply_ChangeAndRemovalRequirePermission(t *testing.T) {
 	applyAsUser(t, s, "admin", channelFile("chat"), channelFile("news"))
 	a := applyAsUser(t, s, "ana", channelFile("chat"), channelFile("news"))
 	if describeOutcomes(a) != "" || a.Text != "" || !strings.Contains(describeActive(s), "chat of apply:admin") {
-		t.Errorf("what is in force as it is: %s, %q, %s", describeOutcomes(a), a.Text, describeActive(s))
+		t.Errorf("applying the active definitions again: %s, %q, %s", describeOutcomes(a), a.Text, describeActive(s))
 	}
 	remove := func(name string) string {
 		t.Helper()

@@ -65,8 +65,8 @@ func TestPrune_RemovesOnlyOwnDocuments(t *testing.T) {
 	applied := applyFromSource(t, s, "folder:/a", workflowFile("two", "notify"))
 	assertEqual(t, "the change", describeOutcomes(applied), "one removed")
 	all := "four of , three of folder:/b, two of folder:/a"
-	assertEqual(t, "in force", describeActive(s), all)
-	assertEqual(t, "in force after a restart", describeActive(openStore(t, kv)), all)
+	assertEqual(t, "active definitions", describeActive(s), all)
+	assertEqual(t, "active definitions after a restart", describeActive(openStore(t, kv)), all)
 	if cat, err := openStore(t, kv).ByDigest(pinned.Digest); err != nil || cat.Workflows["one"] == nil {
 		t.Errorf("a run that is pinned to it finds %v, %v", cat, err)
 	}

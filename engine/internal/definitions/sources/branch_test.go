@@ -149,7 +149,7 @@ func TestBranch_UnreachableKeepsActiveDefinitions(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.restart()
-	s.assertEqual("in force", s.definitionNames(), "one")
+	s.assertEqual("active definitions", s.definitionNames(), "one")
 	s.waitForEvent(events.DefinitionUnreachable)
 	if err := os.Rename(away, r.dir); err != nil {
 		t.Fatal(err)
@@ -168,7 +168,7 @@ func TestBranch_RepositoryAppearsAfterStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.waitForEvent(events.DefinitionRecovered)
-	s.assertEqual("in force", s.definitionNames(), "one")
+	s.assertEqual("active definitions", s.definitionNames(), "one")
 }
 
 func TestBranch_WebhookTriggersImmediateCheck(t *testing.T) {

@@ -28,7 +28,7 @@ func TestFirstSourceOwnsInstallationAndFollowsMovedFolder(t *testing.T) {
 	if h := s.waitForEvent(events.DefinitionRefused); h.By != "folder:"+team || !strings.Contains(strings.Join(h.Reasons, ""), "leads.yaml:1:1: folder:"+team+" may not apply Roles leads") {
 		t.Errorf("the other source is told %+v", h)
 	}
-	s.assertEqual("in force", s.definitionNames(), "one two")
+	s.assertEqual("active definitions", s.definitionNames(), "one two")
 	if src := s.sources()[1]; src.Problems != 1 || !strings.Contains(src.Problem, "move it to folder:"+platform) {
 		t.Errorf("status says %+v", src)
 	}
