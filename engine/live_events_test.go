@@ -87,7 +87,7 @@ spec:
 	// have to reconnect.
 	listens := func() {
 		t.Helper()
-		eventually(t, "ana hears of a run of hers", func() bool { return hears(start("mine")) })
+		eventually(t, "ana is notified about her own run", func() bool { return hears(start("mine")) })
 	}
 
 	// silent checks that ana receives no event for a run that she may not read. Events
@@ -98,7 +98,7 @@ spec:
 		run := start("theirs")
 		listens()
 		if heard[run] > 0 {
-			t.Errorf("%s, ana hears of a run that she may not read", when)
+			t.Errorf("%s, ana is notified about a run that she cannot read", when)
 		}
 	}
 	listens()
@@ -106,7 +106,7 @@ spec:
 	apply("mine, theirs")
 	listens()
 	shown := start("theirs")
-	eventually(t, "ana hears of a run that she may read by now", func() bool { return hears(shown) })
+	eventually(t, "ana is notified about a run that she can now read", func() bool { return hears(shown) })
 	apply("mine")
 	silent("after she has lost the permission")
 }

@@ -47,7 +47,7 @@ func TestConnectionWebhook_StatusCodes(t *testing.T) {
 		}
 	}
 	h.admitErr = nil
-	for err, want := range map[error]int{codedError{events.CodeInvalid, "a reason"}: 400, codedError{events.CodeFull, "a reason"}: 503, errors.New("the store is away"): 503} {
+	for err, want := range map[error]int{codedError{events.CodeInvalid, "a reason"}: 400, codedError{events.CodeFull, "a reason"}: 503, errors.New("the store is unavailable"): 503} {
 		h.takeErr = err
 		if status, answer := send("{}"); status != want {
 			t.Errorf("%v: %d %s, want %d", err, status, answer, want)

@@ -68,8 +68,8 @@ func (x *step) entryBlocker(t *Task) string {
 		x.subscribeToDefinitions(t)
 		return blockedByPromotion
 	}
-	anew, people := x.s.Anew[t.Env], len(x.failingRules(t.Env, true)) > 0 || x.approvalNeedingRevote(t.Env) != nil
-	if anew || x.s.Grants[t.Env] == 0 && (people || x.skipsWhenClosed(t)) && x.s.Redeploy == nil { // check the window before asking for approval, except in a rollback, which asks right away
+	mustRecheck, people := x.s.Anew[t.Env], len(x.failingRules(t.Env, true)) > 0 || x.approvalNeedingRevote(t.Env) != nil
+	if mustRecheck || x.s.Grants[t.Env] == 0 && (people || x.skipsWhenClosed(t)) && x.s.Redeploy == nil { // check the window before asking for approval, except in a rollback, which asks right away
 		if d := x.environmentStatus(t.Env, t.Path); d.Asked || !d.Open {
 			return blockedByWindow
 		}

@@ -139,15 +139,15 @@ func (x *step) unpassedGuardReason(name string) string {
 // evaluated and no state before the gate has run again, or if the run has reached
 // the state to since.
 func (x *step) gateAllowsRetry(gate, to string) bool {
-	since, anew := false, false
+	since, staleResults := false, false
 	for _, p := range slices.Backward(x.s.Path) {
 		switch {
 		case p.State == gate:
-			return since || !anew && p.Outcome == events.Succeeded
+			return since || !staleResults && p.Outcome == events.Succeeded
 		case p.State == to:
-			since = since || !anew
+			since = since || !staleResults
 		case dominates(x.d.Workflow, p.State, gate):
-			anew = true // the gate evaluated results that have since been replaced
+			staleResults = true // the gate evaluated results that have since been replaced
 		}
 	}
 	return false

@@ -65,7 +65,7 @@ func TestSecretInputs_CoreSeesOnlyMasks(t *testing.T) {
 		return w.applyInput(record.Input{ID: id, Kind: record.InRetry, By: "marta", Retry: &events.RetryRun{ID: id, Run: w.id, From: from, Secrets: secrets}})
 	}
 	if gone := run.SecretsToRetry(w.defs, w.state, "first"); len(gone) != 1 || gone[0] != "token" {
-		t.Errorf("to begin anew it needs %v", gone)
+		t.Errorf("to start over it needs %v", gone)
 	}
 	if tr := retry("1", "first", nil); tr.Answer.Status != events.StatusRefused {
 		t.Errorf("without the secret: %+v", tr.Answer)

@@ -119,7 +119,7 @@ func (e *engine) Start(name string) {
 }
 
 func (e *engine) Stop(name string) {
-	time.Sleep(e.stopDuration)
+	time.Sleep(e.stopDuration) // simulates an engine that is slow to stop
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.singletonHolder[name] == e.name {

@@ -22,7 +22,7 @@ import (
 func TestFencingInCluster(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("three servers")
+		t.Skip("slow: starts a cluster of three NATS servers")
 	}
 	servers := newCluster(t, 3)
 	open := func(i int) journal.Journal {

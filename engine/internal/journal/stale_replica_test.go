@@ -58,7 +58,7 @@ func (s staleStream) CreateConsumer(ctx context.Context, cfg jetstream.ConsumerC
 func TestStaleReplica(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("three servers")
+		t.Skip("slow: starts a cluster of three NATS servers")
 	}
 	nc, err := nats.Connect(newCluster(t, 3)[0].ClientURL())
 	if err != nil {

@@ -50,7 +50,7 @@ func TestNewEpoch_ResumesPartitionPermanently(t *testing.T) {
 		t.Errorf("the next engine stops %v", s)
 	}
 	if err := c.NewEpoch(t.Context(), vp, func(partition.Epoch) error { return nil }); err == nil || !strings.Contains(err.Error(), "not stopped") {
-		t.Errorf("a new epoch of what goes on: %v", err)
+		t.Errorf("a new epoch of a running partition: %v", err)
 	}
 }
 

@@ -26,7 +26,7 @@ func newFakeGitLab(t *testing.T) *fakeForge {
 			case tooLong(in, "description", 255):
 				return 400, jsonMap{"message": jsonMap{"description": []string{"is too long (maximum is 255 characters)"}}}
 			case open && in["pipeline_id"] != 70.0:
-				return 400, jsonMap{"message": "the status of the first pipeline runs for ever"}
+				return 400, jsonMap{"message": "the status of the first pipeline never ends"}
 			case open && (to == "pending" || to == f.lastStatusState):
 				return 400, jsonMap{"message": "Cannot transition status via :enqueue from :" + f.lastStatusState + " (Reason(s): Status cannot transition via \"enqueue\")"}
 			}

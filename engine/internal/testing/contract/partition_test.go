@@ -216,7 +216,7 @@ func (a *proxiedCluster) nextAck(sub *nats.Subscription) pubAck {
 // rejected ones are not.
 func TestIsolatedLeader_AcceptsOneMessagePerFence(t *testing.T) {
 	if testing.Short() {
-		t.Skip("three servers")
+		t.Skip("slow: starts a cluster of three NATS servers")
 	}
 	t.Parallel()
 	a := newProxiedCluster(t)

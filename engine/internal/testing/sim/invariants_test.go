@@ -430,7 +430,7 @@ func checkOnlyDamagedPartitionsStop(t *observedState) error {
 	}
 	for _, vp := range sortedKeys(t.mustStop) {
 		if t.stopped[vp] == nil {
-			return fmt.Errorf("partition %d goes on: %s", vp, t.mustStop[vp])
+			return fmt.Errorf("partition %d is still running: %s", vp, t.mustStop[vp])
 		}
 	}
 	return nil

@@ -167,7 +167,7 @@ func TestInvariants_DetectMutations(t *testing.T) {
 			tl.stopped = map[int]error{7: errors.New("for nothing")}
 			return list
 		},
-		"I19 of what goes on": func(tl *observedState, list []*logEntry) []*logEntry {
+		"I19 in a running partition": func(tl *observedState, list []*logEntry) []*logEntry {
 			tl.damagedPartitions[7], tl.mustStop[7] = true, "its checkpoint knows more"
 			return list
 		},
@@ -188,7 +188,7 @@ func TestInvariants_DetectMutations(t *testing.T) {
 			delete(tl.auditedHashes, list[mustFindEntry(t, list, isAppliedInput(record.InStart))].seq)
 			return list
 		},
-		"I16 of what goes on": func(_ *observedState, list []*logEntry) []*logEntry {
+		"I16 in a running partition": func(_ *observedState, list []*logEntry) []*logEntry {
 			return list[:mustFindEntry(t, list, isAppliedInput(record.InAttemptStart))+1]
 		},
 		"I18": func(_ *observedState, list []*logEntry) []*logEntry {
