@@ -12,6 +12,8 @@ import (
 type Matches struct {
 	New *float64 `json:"new,omitempty"`
 	Old *float64 `json:"old,omitempty"` // of all others that ran at the same time
+	// Cursor marks the end of the window, as in Seen.
+	Cursor string `json:"cursor,omitempty"`
 }
 
 // Reader is a Driver whose targets store the output of instances.
@@ -25,9 +27,14 @@ type Reader interface {
 // Match counts the matches of a pattern in the output of an artifact, and of the other
 // artifacts in an environment.
 func Match(ctx context.Context, drivers map[string]Driver, e *events.TaskEnvironment, artifact, pattern string, window time.Duration) (Matches, error) {
-	reader, r, err := analysisDriver[Reader](drivers, e, artifact, "does not collect logs")
+	return MatchSelection(ctx, drivers, e, Selection{Artifact: artifact, Window: window}, pattern)
+}
+
+// MatchSelection is like Match, for one deployment.
+func MatchSelection(ctx context.Context, drivers map[string]Driver, e *events.TaskEnvironment, s Selection, pattern string) (Matches, error) {
+	reader, r, err := analysisDriver[Reader](drivers, e, s, "does not collect logs")
 	if err != nil {
 		return Matches{}, err
 	}
-	return reader.Match(ctx, r, pattern, window)
+	return reader.Match(ctx, r, pattern, s.Window)
 }

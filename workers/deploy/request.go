@@ -55,6 +55,9 @@ type Request struct {
 	// resolved, which must never be written to a file.
 	Secrets map[string]string `json:"secrets,omitempty"`
 	Values  map[string]string `json:"-"`
+	// Cursor is where a call of Watch or Match starts: the cursor of an earlier result.
+	// If it is empty, the call covers its window.
+	Cursor string `json:"-"`
 	// Options are settings of Target that only its driver knows; it moves them here.
 	Options map[string]any `json:"options,omitempty"`
 	// PortOptional means that the driver chose the port in Target, not the user, so the

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/penstock-cd/penstock/workers/internal/kind"
@@ -14,6 +15,9 @@ import (
 // placeholderPattern matches a placeholder for a version or environment value
 // in a query, such as ${{ artifact.commit }}.
 var placeholderPattern = regexp.MustCompile(`\$\{\{\s*(.*?)\s*\}\}`)
+
+// keyRun is the version attribute with the ID of the run that deployed the version.
+const keyRun = "deployment.run"
 
 // perVersion runs the query for the new version and, if the expanded query
 // differs, for the old one. escape escapes a value for use in the query.
@@ -51,14 +55,14 @@ func (q *sampleRequest) expand(version map[string]any, escape func(string) strin
 	if env := q.job.Environment; env != nil {
 		known["env.name"] = env.Name
 		for name, v := range env.Config {
-			known["env.config."+name] = fmt.Sprint(v)
+			known["env.config."+name] = formatValue(v)
 		}
 	}
 	for name, v := range version {
 		if !strings.Contains(name, ".") { // a flag release's keys already have a prefix, as in flag.variant
 			name = "artifact." + name
 		}
-		known[name] = fmt.Sprint(v)
+		known[name] = formatValue(v)
 	}
 	var problem error
 	text := placeholderPattern.ReplaceAllStringFunc(q.text, func(placeholder string) string {
@@ -70,4 +74,12 @@ func (q *sampleRequest) expand(version map[string]any, escape func(string) strin
 		return escape(value)
 	})
 	return text, problem
+}
+
+// formatValue formats a value for a query. Numbers never get an exponent.
+func formatValue(v any) string {
+	if n, ok := v.(float64); ok {
+		return strconv.FormatFloat(n, 'f', -1, 64)
+	}
+	return fmt.Sprint(v)
 }

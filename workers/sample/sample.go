@@ -17,6 +17,10 @@
 // measurement for the old version over the same window, if the two can be
 // distinguished. Without a measurement the task fails, which the engine counts
 // as an inconclusive sample.
+//
+// With the input compare, the outputs are both versions' counts for statistical
+// analysis; see compare.go. The output cursor, if present, is the next sample's
+// input cursor, and makes that sample start where this one ended.
 package sample
 
 import (
@@ -72,6 +76,9 @@ type sampleRequest struct {
 	Version  map[string]any    `json:"version"`  // attributes of the new version: digest, commit, tag …
 	Baseline map[string]any    `json:"baseline"` // attributes of the old version
 	Window   string            `json:"window"`
+	Cursor   string            `json:"cursor"`  // the output of the previous successful sample
+	Compare  string            `json:"compare"` // compareErrors or compareLatency, for statistical analysis
+	Total    string            `json:"total"`   // with compareErrors, the Prometheus selector of all events
 
 	text   string        // the query string
 	window time.Duration // the period that the sample covers
@@ -82,6 +89,7 @@ type sampleRequest struct {
 type measurement struct {
 	value    float64
 	baseline *float64 // nil if unknown
+	cursor   string   // "" if the provider has none
 }
 
 // Do takes one sample.
@@ -97,20 +105,39 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	if measure == nil {
 		return workers.Fail(codeInput, fmt.Sprintf("this worker has no provider %q (available: %s); to use a custom provider, run your own worker in a separate pool", name, strings.Join(slices.Sorted(maps.Keys(providers)), ", ")), false)
 	}
-	a, err := measure(ctx, q)
-	if err == nil {
-		err = checkFinite(a.value)
+	var outputs map[string]any
+	if q.Compare != "" {
+		outputs, err = h.compare(ctx, name, q)
+	} else if a, failure := measure(ctx, q); failure != nil {
+		err = failure
+	} else {
+		outputs, err = a.outputs()
 	}
 	if err != nil {
 		return kind.Failed(ctx, err, codeNoAnswer)
 	}
-	outputs := map[string]any{"value": a.value}
+	shown := maps.Clone(outputs)
+	delete(shown, "cursor")
+	encoded, _ := json.Marshal(shown) // marshaling finite numbers cannot fail
+	q.note("%s: %s", q.Metric, encoded)
+	return events.Result{Outcome: events.Succeeded, Outputs: outputs}
+}
+
+// outputs returns the outputs of a sample for threshold rules. JSON has no infinity, so
+// an infinite value, such as errors divided by zero successes, becomes the largest
+// finite one.
+func (a measurement) outputs() (map[string]any, error) {
+	if math.IsNaN(a.value) {
+		return nil, checkFinite(a.value)
+	}
+	outputs := map[string]any{"value": min(max(a.value, -math.MaxFloat64), math.MaxFloat64)}
 	if a.baseline != nil && checkFinite(*a.baseline) == nil {
 		outputs["baseline"] = *a.baseline
 	}
-	encoded, _ := json.Marshal(outputs) // marshaling finite numbers cannot fail
-	q.note("%s: %s", q.Metric, encoded)
-	return events.Result{Outcome: events.Succeeded, Outputs: outputs}
+	if a.cursor != "" {
+		outputs["cursor"] = a.cursor
+	}
+	return outputs, nil
 }
 
 func parseInputs(job *workers.Job) (*sampleRequest, error) {

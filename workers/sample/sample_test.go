@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -157,7 +159,7 @@ func TestPrometheus_Responses(t *testing.T) {
 		{"empty", 0, nil, "no Prometheus series matches"},
 		{"two", 0, nil, `{"code":"500"}`},
 		{"nan", 0, nil, "nothing to count"},
-		{"inf", 0, nil, "infinite"},
+		{"inf", math.MaxFloat64, nil, ""},
 		{"matrix", 0, nil, "rate(…)"},
 		{"login", 0, nil, "is not from Prometheus"},
 		{`up{commit="${{ artifact.commit }}"}`, 3, 4.0, ""},
@@ -304,5 +306,30 @@ func TestASampleEndsWithItsTask(t *testing.T) {
 	job := workertest.New(t, map[string]any{"query": map[string]any{"http": url}, "metric": "m"})
 	if r := New(Options{}).Do(ctx, job); r.Outcome != events.Cancelled {
 		t.Errorf("got %+v", r)
+	}
+}
+
+func TestRouterProvider_Compare(t *testing.T) {
+	seen := deploy.Seen{Cursor: "next", Comparison: &deploy.Comparison{Bounds: []float64{1, 2, 3, 4, 5, 6, 7},
+		New: deploy.Counts{Total: 8, Bad: 2, Buckets: []int64{0, 0, 2, 4, 0, 0, 0, 0}},
+		Old: deploy.Counts{Total: 9, Buckets: []int64{0, 0, 9, 0, 0, 0, 0, 0}}}}
+	idle := deploy.Seen{Comparison: &deploy.Comparison{Bounds: []float64{1, 2}, New: deploy.Counts{Buckets: make([]int64, 3)}, Old: deploy.Counts{Buckets: make([]int64, 3)}}}
+	for _, c := range []struct {
+		seen                           deploy.Seen
+		provider, query, compare, want string
+	}{
+		{seen, "router", "errors", "errors", "map[bad:2 baselineBad:0 baselineTotal:9 cursor:next total:8 value:0.25]"},
+		{seen, "router", "latency", "latency", "map[baselineBuckets:[0 9 0 0 0] bounds:[2 3 4 5] buckets:[0 2 4 0 0] cursor:next value:3.25]"},
+		{idle, "router", "latency", "latency", "bounds:[1] buckets:[0 0] cursor: value:0]"},
+		{seen, "router", "p99", "latency", "needs the query {router: latency}"},
+		{seen, "log", "panic", "errors", "the log provider cannot count"},
+		{deploy.Seen{}, "router", "errors", "errors", "supervisor is too old"},
+	} {
+		job := workertest.New(t, map[string]any{"query": map[string]any{c.provider: c.query}, "compare": c.compare, "artifact": newDigest, "window": "30s"})
+		job.Environment = &events.TaskEnvironment{Name: "production", Target: map[string]any{"local": map[string]any{}}}
+		r := New(Options{Targets: map[string]deploy.Driver{"local": fakeTarget{seen: c.seen}}}).Do(t.Context(), job)
+		if got := fmt.Sprint(r.Outputs, r.Error); !strings.Contains(got, c.want) {
+			t.Errorf("got %s, want %s", got, c.want)
+		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
@@ -191,26 +190,6 @@ func (f hostGroup) resolveAttempt(ctx context.Context, r deploy.Request, to depl
 	}
 	return driver.WithServed(events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "half_deployed",
 		Message: fmt.Sprintf("deployed to %d of %d hosts, but not to %s; deploy again or roll back", len(done), len(f), where)}}, takesTraffic(r))
-}
-
-// collectTraffic sums the traffic metrics of all routers. Latencies are those of the
-// slowest host.
-func (f hostGroup) collectTraffic(ctx context.Context, r deploy.Request, window time.Duration) (deploy.Seen, error) {
-	var all deploy.Seen
-	for _, m := range f {
-		seen, err := m.deployer.Watch(ctx, r, window)
-		if err != nil {
-			return all, err
-		}
-		all.Window = max(all.Window, seen.Window)
-		all.New, all.Old = addTraffic(all.New, seen.New), addTraffic(all.Old, seen.Old)
-	}
-	return all, nil
-}
-
-func addTraffic(a, b deploy.Traffic) deploy.Traffic {
-	return deploy.Traffic{Requests: a.Requests + b.Requests, Errors: a.Errors + b.Errors,
-		P50: max(a.P50, b.P50), P95: max(a.P95, b.P95), P99: max(a.P99, b.P99)}
 }
 
 // mergeResults combines the results of all hosts, summing their numeric outputs.

@@ -16,14 +16,12 @@ func (d *Driver) Match(ctx context.Context, r deploy.Request, pattern string, wi
 	}
 	f := d.newHostGroup(r.Environment, c, true)
 	defer f.close()
-	for _, m := range f {
-		found, err := m.deployer.Match(ctx, c.supervisorRequest(r), pattern, window)
-		if err != nil {
-			return all, err
-		}
+	all.Cursor, err = f.sampleHosts(c.supervisorRequest(r), func(m groupHost, r deploy.Request) (string, error) {
+		found, err := m.deployer.Match(ctx, r, pattern, window)
 		all.New, all.Old = addOptional(all.New, found.New), addOptional(all.Old, found.Old)
-	}
-	return all, nil
+		return found.Cursor, err
+	})
+	return all, err
 }
 
 func addOptional(a, b *float64) *float64 {

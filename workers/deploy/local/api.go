@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"os"
 	"slices"
-	"time"
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
@@ -24,8 +23,8 @@ import (
 //	GET  /v1/deployments/follow?attempt=A messages, one per line, ending with the result
 //	POST /v1/deployments/settle           control
 //	POST /v1/deployments/cancel           control
-//	GET  /v1/traffic?artifact=A&window=1m deploy.Seen
-//	GET  /v1/matches?artifact=A&window=1m&pattern=P  deploy.Matches
+//	GET  /v1/traffic?artifact=A&run=R&window=1m&cursor=C  deploy.Seen
+//	GET  /v1/matches?artifact=A&run=R&window=1m&cursor=C&pattern=P  deploy.Matches
 //	GET  /v1/printed?after=CURSOR         events.DeployedOutput
 //	POST /v1/secrets                      values by reference
 //	POST /v1/down                         stops everything, then responds
@@ -87,8 +86,8 @@ func (s *supervisor) handler(down func()) http.Handler {
 		return struct{}{}, s.cancelAttempt(c.Attempt, c.Fence, cause)
 	}))
 	mux.HandleFunc("GET /v1/traffic", func(w http.ResponseWriter, req *http.Request) {
-		window, err := time.ParseDuration(req.FormValue("window"))
-		writeResponse(w, s.router.metrics.recent(req.FormValue("artifact"), window), err)
+		seen, err := s.sampleTraffic(req.URL.Query())
+		writeResponse(w, seen, err)
 	})
 	mux.HandleFunc("GET /v1/matches", func(w http.ResponseWriter, req *http.Request) {
 		found, err := s.match(req.URL.Query())

@@ -23,9 +23,7 @@ func (t *target) Verify(ctx context.Context, id deploy.Group) error {
 	if err := g.earlierFailure(); err != nil { // a canary may have failed since its last step
 		return err
 	}
-	counts := t.s.router.outcomesOf(id)
-	start := counts.total()
-	served := func() tally { return counts.total().since(start) }
+	served := t.s.router.tallyFromNow(id)
 	if hasHealthPath(g.release.Settings) { // other programs may not speak HTTP
 		for range g.release.Settings.Instances {
 			if err := t.s.router.check(ctx, t.routerPort, id, g.release); err != nil {

@@ -3,7 +3,6 @@ package local
 import (
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
@@ -30,8 +29,7 @@ func (t tally) String() string {
 	return fmt.Sprintf("%d of %d requests (%d%%)", t.errors, t.requests, 100*t.errors/max(t.requests, 1))
 }
 
-// outcomes counts the requests of one group. Unlike requestMetrics, it tells two
-// releases of the same artifact apart.
+// outcomes counts the requests that one group responded to, or failed to.
 type outcomes struct {
 	requests, errors atomic.Int64
 	failed           [baselineRequests]atomic.Bool // a ring of the most recent requests
@@ -60,10 +58,22 @@ func (o *outcomes) recent() (t tally) {
 	return t
 }
 
-// record counts a request that b responded to, or failed to.
-func (r *router) record(b *backend, took time.Duration, failed bool) {
-	b.outcomes.add(failed)
-	r.metrics.record(b.artifact, took, failed)
+// tallyFromNow returns a function that tallies the requests to g since this call. Hung
+// requests count only if the old version shows that they are unusual.
+func (r *router) tallyFromNow(g deploy.Group) func() tally {
+	counts := r.outcomesOf(g)
+	r.countHangs()
+	start := counts.total()
+	hungBefore, _ := r.metrics.hangsOf(g)
+	return func() tally {
+		r.countHangs()
+		seen := counts.total().since(start)
+		hung, usual := r.metrics.hangsOf(g)
+		if hung -= hungBefore; usual.requests >= minRequests && usual.isExceededBy(hung, seen.requests+hung) {
+			return tally{seen.requests + hung, seen.errors + hung}
+		}
+		return seen
+	}
 }
 
 func (r *router) outcomesOf(g deploy.Group) *outcomes {
@@ -80,6 +90,7 @@ func (r *router) outcomesLocked(g deploy.Group) *outcomes {
 }
 
 func (r *router) forgetOutcomes(g deploy.Group) {
+	r.metrics.markStopped(g)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.outcomes, g)

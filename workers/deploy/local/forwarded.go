@@ -32,6 +32,17 @@ func (t proxyTrust) trusts(peer netip.Addr) bool {
 	return slices.ContainsFunc(t.ranges, func(r netip.Prefix) bool { return r.Contains(peer) })
 }
 
+// clientAddress returns the IP address of a request's client, or the chain of addresses
+// that a trusted proxy reports.
+func (t proxyTrust) clientAddress(req *http.Request) string {
+	remote, _ := netip.ParseAddrPort(req.RemoteAddr) // the listener is TCP
+	peer := remote.Addr().Unmap().WithZone("")
+	if chain := req.Header["X-Forwarded-For"]; len(chain) > 0 && t.trusts(peer) {
+		return strings.Join(chain, ",")
+	}
+	return peer.String()
+}
+
 // setForwardedHeaders describes the client of in to the application. ReverseProxy has
 // already removed Forwarded and X-Forwarded-For, -Host and -Proto from out.
 func (t proxyTrust) setForwardedHeaders(out http.Header, in *http.Request) {

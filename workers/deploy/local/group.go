@@ -66,7 +66,7 @@ func (s *supervisor) startInstance(ctx context.Context, r deploy.Release, of dep
 	if err != nil {
 		return nil, err
 	}
-	file.artifact = r.Artifact
+	file.artifact, file.attempt = r.Artifact, r.Attempt
 	s.outputs.add(file)
 	r, out, err := s.injectSecrets(ctx, r, name, file)
 	if err != nil {

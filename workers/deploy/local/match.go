@@ -3,6 +3,7 @@ package local
 import (
 	"net/url"
 	"regexp"
+	"strings"
 	"sync"
 	"time"
 
@@ -23,18 +24,24 @@ func (o *output) addCheckpoint(now time.Time) {
 	}
 }
 
-// since returns the retained output since a time, and the number of bytes written since
-// then.
-func (o *output) since(from time.Time) (text string, printed int64) {
+// offsetAt returns how many bytes the instance had written at a time.
+func (o *output) offsetAt(from time.Time) int64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, m := range o.checkpoints {
 		if m.at.Add(slotDuration).After(from) {
-			printed = o.total - m.total
-			break
+			return m.total
 		}
 	}
-	if printed == 0 {
+	return o.total
+}
+
+// since returns the retained output after an offset, and the number of bytes written
+// after it. An unfinished line that follows complete ones is left for the next sample.
+func (o *output) since(offset int64) (text string, printed int64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if printed = o.total - offset; printed == 0 {
 		return "", 0
 	}
 	size := sizeOf(o.path)
@@ -44,13 +51,17 @@ func (o *output) since(from time.Time) (text string, printed int64) {
 		earlier, _ := readFrom(old, max(0, sizeOf(old)-before), int(before))
 		text = earlier + text
 	}
+	if end := strings.LastIndexByte(text, '\n') + 1; end > 0 && o.ended.IsZero() {
+		return text[:end], printed - int64(len(text)-end)
+	}
 	return text, printed
 }
 
 // outputSet holds the outputs of running and recently exited instances.
 type outputSet struct {
-	mu   sync.Mutex
-	list []*output
+	mu      sync.Mutex
+	list    []*output
+	cursors cursorStore[map[*output]int64] // offsets
 }
 
 func (p *outputSet) add(o *output) {
@@ -65,39 +76,52 @@ func (p *outputSet) add(o *output) {
 	p.list = append(list, o)
 }
 
-// setArtifact sets the artifact of the instance whose log file is path.
-func (p *outputSet) setArtifact(path, artifact string) {
+// setRelease sets the release of the instance whose log file is path.
+func (p *outputSet) setRelease(path string, r deploy.Release) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, o := range p.list {
 		if o.path == path {
-			o.artifact = artifact
+			o.artifact, o.attempt = r.Artifact, r.Attempt
 		}
 	}
 }
 
-// match counts the matches of a pattern per minute in recent output.
-func (p *outputSet) match(artifact string, pattern *regexp.Regexp, window time.Duration) (found deploy.Matches) {
-	window = min(max(window, slotDuration), (slots-1)*slotDuration)
-	from := time.Now().Add(-window)
+// match counts the matches of a pattern per minute since a cursor, or else in the last
+// window. The new version is the release that attempt started, including its workers.
+func (p *outputSet) match(artifact, attempt string, pattern *regexp.Regexp, cursor string, window time.Duration) (found deploy.Matches) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	now := time.Now()
+	start, from, resumed := p.cursors.resume(cursor)
+	if !resumed {
+		from = now.Add(-min(max(window, slotDuration), (slots-1)*slotDuration))
+	}
+	minutes := max(now.Sub(from), time.Millisecond).Minutes()
+	end := map[*output]int64{}
 	for _, o := range p.list {
 		if o.artifact == "" || o.endedBefore(from) {
 			continue
 		}
 		sum := &found.Old
-		if o.artifact == artifact {
+		if o.artifact == artifact && (o.attempt == attempt || strings.HasPrefix(o.attempt, attempt+"/")) {
 			sum = &found.New
 		}
 		if *sum == nil {
 			*sum = new(float64)
 		}
-		if text, printed := o.since(from); text != "" {
+		offset := start[o]
+		if !resumed {
+			offset = o.offsetAt(from)
+		}
+		text, printed := o.since(offset)
+		end[o] = offset + printed
+		if text != "" {
 			share := float64(len(text)) / float64(printed) // the fraction that is retained
-			**sum += float64(len(pattern.FindAllStringIndex(text, -1))) / share / window.Minutes()
+			**sum += float64(len(pattern.FindAllStringIndex(text, -1))) / share / minutes
 		}
 	}
+	found.Cursor = p.cursors.save(cursor, now, end)
 	return found
 }
 
@@ -116,5 +140,10 @@ func (s *supervisor) match(q url.Values) (found deploy.Matches, err error) {
 	if err != nil {
 		return found, err
 	}
-	return s.outputs.match(q.Get("artifact"), pattern, window), nil
+	artifact, run := q.Get("artifact"), q.Get("run")
+	attempt, ok := s.router.metrics.attemptOf(artifact, run)
+	if !ok && run != "" {
+		return found, unknownDeploymentError(artifact, run)
+	}
+	return s.outputs.match(artifact, attempt, pattern, q.Get("cursor"), window), nil
 }

@@ -23,7 +23,7 @@ func TestMatchCountsRecentOutput(t *testing.T) {
 		}
 		wants := func(fresh, others float64) {
 			t.Helper()
-			got := p.match("new", regexp.MustCompile("panic"), time.Minute)
+			got := p.match("new", "", regexp.MustCompile("panic"), "", time.Minute)
 			for what, c := range map[string]struct {
 				got  *float64
 				want float64

@@ -1,7 +1,7 @@
 package local
 
 import (
-	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -9,143 +9,252 @@ import (
 )
 
 const (
-	slotDuration = 5 * time.Second
-	slots        = 180 // 15 minutes
+	slotDuration = time.Second
+	slots        = 900 // 15 minutes
 
-	// Latency buckets, each 20% wider than the previous one.
-	bucketFirst  = 100 * time.Microsecond
-	bucketFactor = 1.2
-	buckets      = 80 // the last one begins at three minutes
-
-	maxVersions = 20
+	maxStoppedDeployments = 10
 )
 
-// requestMetrics counts requests by version, in total and in recent time slots.
+// requestMetrics counts requests by deployment, in total and in recent time slots. A
+// deployment is a group, so two releases of the same artifact are counted separately.
 type requestMetrics struct {
-	mu       sync.Mutex
-	versions map[string]*versionMetrics // by artifact
+	mu          sync.Mutex
+	deployments []*deploymentMetrics // the oldest first
+	weightsID   int                  // changes with the weights
+	cursors     cursorStore[trafficPosition]
 }
 
-type versionMetrics struct {
-	requests, errors int64
-	last             time.Time
-	slots            [slots]slot
+// deploymentMetrics is guarded by requestMetrics.mu.
+type deploymentMetrics struct {
+	group                  deploy.Group
+	artifact, run, attempt string
+	stopped                bool
+
+	total   requestCounts
+	slots   []*slot // the oldest first; none for a time without requests
+	repeats repeatFilter
 }
 
 type slot struct {
-	number           int64 // slots since the Unix epoch
-	requests, errors int64
-	times            [buckets]uint32
+	number int64 // slots since the Unix epoch
+	requestCounts
 }
 
-func bucketOf(took time.Duration) int {
-	if took <= bucketFirst {
-		return 0
-	}
-	return min(buckets-1, int(math.Ceil(math.Log(float64(took)/float64(bucketFirst))/math.Log(bucketFactor))))
+// trafficPosition is where a sample ended.
+type trafficPosition struct {
+	weightsID int
+	totals    map[deploy.Group]requestCounts
 }
 
-// record counts one response.
-func (f *requestMetrics) record(artifact string, took time.Duration, failed bool) {
-	now := time.Now()
-	number := now.UnixNano() / int64(slotDuration)
-	bucket := bucketOf(took)
+// register records which release a group runs.
+func (f *requestMetrics) register(g deploy.Group, r deploy.Release) {
+	d := f.ofGroup(g, r.Artifact)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	v := f.versions[artifact]
-	if v == nil {
-		v = f.addVersion(artifact)
-	}
-	s := &v.slots[number%slots]
-	if s.number != number {
-		*s = slot{number: number}
-	}
-	v.last = now
-	v.requests++
-	s.requests++
-	s.times[bucket]++
-	if failed {
-		v.errors++
-		s.errors++
-	}
+	d.run, d.attempt = r.Run, r.Attempt
 }
 
-// addVersion starts tracking a version. At the limit, it evicts the least recently used
-// one.
-func (f *requestMetrics) addVersion(artifact string) *versionMetrics {
-	if f.versions == nil {
-		f.versions = map[string]*versionMetrics{}
+// ofGroup returns the metrics of a group, and adds them if necessary.
+func (f *requestMetrics) ofGroup(g deploy.Group, artifact string) *deploymentMetrics {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	d := f.ofGroupLocked(g)
+	if d == nil {
+		d = &deploymentMetrics{group: g, artifact: artifact}
+		f.deployments = append(f.deployments, d)
 	}
-	if len(f.versions) >= maxVersions {
-		oldest := ""
-		for name, v := range f.versions {
-			if oldest == "" || v.last.Before(f.versions[oldest].last) {
-				oldest = name
+	return d
+}
+
+func (f *requestMetrics) ofGroupLocked(g deploy.Group) *deploymentMetrics {
+	if i := slices.IndexFunc(f.deployments, func(d *deploymentMetrics) bool { return d.group == g }); i >= 0 {
+		return f.deployments[i]
+	}
+	return nil
+}
+
+// markStopped records that a group has stopped, and discards old stopped groups.
+func (f *requestMetrics) markStopped(g deploy.Group) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	stopped, expired := 0, slotNumber(time.Now())-slots
+	for i, d := range slices.Backward(f.deployments) {
+		if d.group == g {
+			d.stopped, d.repeats = true, nil
+		} else if d.stopped {
+			d.dropSlotsBefore(expired)
+			if stopped++; stopped >= maxStoppedDeployments {
+				f.deployments = slices.Delete(f.deployments, i, i+1)
 			}
 		}
-		delete(f.versions, oldest)
 	}
-	f.versions[artifact] = &versionMetrics{}
-	return f.versions[artifact]
 }
 
-func (f *requestMetrics) forget(artifact string) {
+// findLocked returns the newest deployment of an artifact, or nil. A run that is not
+// empty must match too.
+func (f *requestMetrics) findLocked(artifact, run string) *deploymentMetrics {
+	for _, d := range slices.Backward(f.deployments) {
+		if d.artifact == artifact && (run == "" || d.run == run) {
+			return d
+		}
+	}
+	return nil
+}
+
+// attemptOf returns the attempt that started the deployment of an artifact by a run.
+func (f *requestMetrics) attemptOf(artifact, run string) (attempt string, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	delete(f.versions, artifact)
+	if d := f.findLocked(artifact, run); d != nil {
+		return d.attempt, true
+	}
+	return "", false
 }
 
-// total returns a version's total numbers of requests and errors.
+// restartComparison discards the counts for statistical analysis, because counts under
+// different weights are not comparable. It returns the new weightsID.
+func (f *requestMetrics) restartComparison() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.weightsID++
+	for _, d := range f.deployments {
+		d.total.compared, d.repeats = tallyWithLatency{}, nil
+		for _, s := range d.slots {
+			s.compared = tallyWithLatency{}
+		}
+	}
+	return f.weightsID
+}
+
+func slotNumber(t time.Time) int64 { return t.UnixNano() / int64(slotDuration) }
+
+// record counts the result of a try.
+func (f *requestMetrics) record(t *backendTry, result tryResult) {
+	now := time.Now()
+	took := now.Sub(t.began)
+	bucket, d := bucketOf(took), t.backend.metrics
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	isCompared := t.route != routeDirect && t.weightsID == f.weightsID && !d.repeats.isRepeat(t, result)
+	d.total.record(result, took, bucket, isCompared)
+	d.slotAt(slotNumber(now)).record(result, took, bucket, isCompared)
+}
+
+func (d *deploymentMetrics) slotAt(number int64) *slot {
+	if n := len(d.slots); n == 0 || d.slots[n-1].number < number {
+		d.dropSlotsBefore(number - slots)
+		d.slots = append(d.slots, &slot{number: number})
+	}
+	return d.slots[len(d.slots)-1]
+}
+
+func (d *deploymentMetrics) dropSlotsBefore(number int64) {
+	d.slots = slices.DeleteFunc(d.slots, func(s *slot) bool { return s.number < number })
+}
+
+// since returns the counts from the start of a slot until now.
+func (d *deploymentMetrics) since(number int64) (sum requestCounts) {
+	for _, s := range d.slots {
+		if s.number >= number {
+			sum.add(&s.requestCounts, 1)
+		}
+	}
+	return sum
+}
+
+// usualWaitsLocked returns how often the version before d kept requests waiting.
+func (f *requestMetrics) usualWaitsLocked(d *deploymentMetrics) waitRate {
+	var before *deploymentMetrics
+	for _, other := range f.deployments {
+		// Prefer a running version to a stopped one, and then the one that served last.
+		if other != d && other.total.all.requests > 0 && (before == nil || before.stopped && (!other.stopped || other.lastSlot() >= before.lastSlot())) {
+			before = other
+		}
+	}
+	if before == nil {
+		return waitRate{}
+	}
+	lastMinute := before.since(before.lastSlot() - int64(time.Minute/slotDuration))
+	return before.total.waitRate().max(lastMinute.waitRate())
+}
+
+func (d *deploymentMetrics) lastSlot() int64 {
+	if len(d.slots) == 0 {
+		return 0
+	}
+	return d.slots[len(d.slots)-1].number
+}
+
+// hangsOf returns how many requests to a group have hung, and how often the version
+// before it kept requests waiting.
+func (f *requestMetrics) hangsOf(g deploy.Group) (hung int64, usual waitRate) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	d := f.ofGroupLocked(g)
+	if d == nil {
+		return 0, usual
+	}
+	return d.total.hung, f.usualWaitsLocked(d)
+}
+
+// total returns the numbers of requests and errors of an artifact's newest deployment.
 func (f *requestMetrics) total(artifact string) (requests, errors int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if v := f.versions[artifact]; v != nil {
-		return v.requests, v.errors
+	d := f.findLocked(artifact, "")
+	if d == nil {
+		return 0, 0
 	}
-	return 0, 0
+	t := d.total.traffic(f.usualWaitsLocked(d).isExceededBy(d.total.hung, d.total.all.requests))
+	return t.Requests, t.Errors
 }
 
-// recent compares an artifact with all others within a window.
-func (f *requestMetrics) recent(artifact string, window time.Duration) deploy.Seen {
-	n := min(slots-1, max(1, int64((window+slotDuration-1)/slotDuration)))
-	now := time.Now().UnixNano()
-	from := now/int64(slotDuration) - n // n complete slots plus the current one
-	var is, others slot
+// sample compares a deployment with all others since a cursor. If the cursor is empty or
+// from another supervisor, it covers the last window.
+func (f *requestMetrics) sample(artifact, run, cursor string, window time.Duration) (deploy.Seen, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for name, v := range f.versions {
-		sum := &others
-		if name == artifact {
-			sum = &is
-		}
-		for i := range v.slots {
-			if s := &v.slots[i]; s.number >= from {
-				sum.add(s)
+	now := time.Now()
+	wanted := f.findLocked(artifact, run)
+	if wanted == nil && run != "" {
+		return deploy.Seen{}, unknownDeploymentError(artifact, run)
+	}
+	start, from, resumed := f.cursors.resume(cursor)
+	if !resumed {
+		from = windowStart(now, window)
+	}
+	end := trafficPosition{f.weightsID, map[deploy.Group]requestCounts{}}
+	var is, others requestCounts
+	for _, d := range f.deployments {
+		end.totals[d.group] = d.total
+		counts := d.total
+		if before := start.totals[d.group]; resumed {
+			if start.weightsID != f.weightsID {
+				before.compared = tallyWithLatency{}
 			}
+			counts.add(&before, -1)
+		} else {
+			counts = d.since(slotNumber(from))
+		}
+		if d == wanted {
+			is = counts
+		} else {
+			others.add(&counts, 1)
 		}
 	}
-	return deploy.Seen{Window: deploy.Span(now - from*int64(slotDuration)), New: is.traffic(), Old: others.traffic()}
+	hangsAreErrors := f.usualWaitsLocked(wanted).max(others.waitRate()).isExceededBy(is.hung, is.all.requests)
+	return deploy.Seen{Window: deploy.Span(now.Sub(from)), New: is.traffic(hangsAreErrors), Old: others.traffic(hangsAreErrors),
+		Cursor:     f.cursors.save(cursor, now, end),
+		Comparison: &deploy.Comparison{Bounds: bucketBounds(), New: is.compared.export(), Old: others.compared.export()}}, nil
 }
 
-func (s *slot) add(o *slot) {
-	s.requests += o.requests
-	s.errors += o.errors
-	for i, n := range o.times {
-		s.times[i] += n
+// windowStart returns the start of the slot at which a first sample begins. It rounds
+// toward now, so that the sample does not reach into the previous step, unless that
+// would leave too little of a short window.
+func windowStart(now time.Time, window time.Duration) time.Time {
+	from := now.Add(-min(max(window, slotDuration), slots*slotDuration)).Truncate(slotDuration)
+	if window >= 5*slotDuration {
+		from = from.Add(slotDuration)
 	}
-}
-
-func (s *slot) traffic() deploy.Traffic {
-	return deploy.Traffic{Requests: s.requests, Errors: s.errors, P50: s.quantile(0.5), P95: s.quantile(0.95), P99: s.quantile(0.99)}
-}
-
-// quantile returns the latency within which a share of the requests got a response.
-func (s *slot) quantile(share float64) deploy.Span {
-	want, seen := int64(math.Ceil(share*float64(s.requests))), int64(0)
-	for i, n := range s.times {
-		if seen += int64(n); seen >= want && seen > 0 {
-			return deploy.Span(time.Duration(float64(bucketFirst) * math.Pow(bucketFactor, float64(i))).Round(10 * time.Microsecond))
-		}
-	}
-	return 0
+	return from
 }

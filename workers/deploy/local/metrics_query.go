@@ -7,17 +7,38 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
 // trafficPath and matchesPath build the supervisor API paths that an analysis queries.
 
 func trafficPath(r deploy.Request, window time.Duration) string {
-	return "/v1/traffic?" + url.Values{"artifact": {r.Artifact}, "window": {window.String()}}.Encode()
+	return "/v1/traffic?" + sampleQuery(r, window).Encode()
 }
 
 func matchesPath(r deploy.Request, pattern string, window time.Duration) string {
-	return "/v1/matches?" + url.Values{"artifact": {r.Artifact}, "window": {window.String()}, "pattern": {pattern}}.Encode()
+	q := sampleQuery(r, window)
+	q.Set("pattern", pattern)
+	return "/v1/matches?" + q.Encode()
+}
+
+// sampleQuery returns the parameters of a sample. Older supervisors ignore run and cursor.
+func sampleQuery(r deploy.Request, window time.Duration) url.Values {
+	return url.Values{"artifact": {r.Artifact}, "run": {r.Run}, "window": {window.String()}, "cursor": {r.Cursor}}
+}
+
+func (s *supervisor) sampleTraffic(q url.Values) (deploy.Seen, error) {
+	window, err := time.ParseDuration(q.Get("window"))
+	if err != nil {
+		return deploy.Seen{}, err
+	}
+	s.router.countHangs()
+	return s.router.metrics.sample(q.Get("artifact"), q.Get("run"), q.Get("cursor"), window)
+}
+
+func unknownDeploymentError(artifact, run string) error {
+	return fmt.Errorf("the router has no deployment of %s by run %s", events.ShortArtifact(artifact), run)
 }
 
 // get queries the supervisor of an environment on this host. It does not start one, and

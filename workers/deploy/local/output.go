@@ -22,6 +22,7 @@ type output struct {
 	checkpoints []outputCheckpoint // the oldest first
 	ended       time.Time          // zero while it is open
 	artifact    string             // the instance's artifact; guarded by outputSet.mu
+	attempt     string             // that of the instance's release; likewise
 }
 
 func openOutput(path string) (*output, error) {

@@ -63,15 +63,17 @@ func (p *bufferPool) Get() []byte {
 func (p *bufferPool) Put(b []byte) { p.pool.Put((*copyBuffer)(b)) }
 
 // proxyRequest is the state of one request in flight, and the writer of its response.
-// It is counted at each of its backends; the last is the current one.
+// It is in flight at the backend of each of its tries.
 type proxyRequest struct {
 	http.ResponseWriter
-	body     requestBody
-	backends []*backend
-	began    time.Time
-	isProbe  bool // the router itself sent it
-	isHTTP2  bool
-	isEmpty  bool // the response has neither a body nor trailers
+	body    requestBody
+	request *http.Request
+	tries   [2]backendTry
+	tried   int
+	began   time.Time
+	isProbe bool // the router itself sent it
+	isHTTP2 bool
+	isEmpty bool // the response has neither a body nor trailers
 }
 
 type proxyRequestKey struct{}
@@ -80,7 +82,7 @@ func proxyRequestOf(req *http.Request) *proxyRequest {
 	return req.Context().Value(proxyRequestKey{}).(*proxyRequest)
 }
 
-func (p *proxyRequest) backend() *backend { return p.backends[len(p.backends)-1] }
+func (p *proxyRequest) currentTry() *backendTry { return &p.tries[p.tried-1] }
 
 // Unwrap lets http.ResponseController reach the connection.
 func (p *proxyRequest) Unwrap() http.ResponseWriter { return p.ResponseWriter }
@@ -132,29 +134,31 @@ func (b *requestBody) Close() error {
 func (r *router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	p := &proxyRequest{ResponseWriter: w, began: time.Now(), isHTTP2: req.ProtoMajor == 2}
 	p.isProbe, req = r.detectProbe(req)
+	p.request = req
 	finished := false
 	defer func() {
-		for _, b := range p.backends {
-			r.release(b)
-		}
 		// ReverseProxy panics if an instance aborts in the middle of a response.
-		if !finished && !p.clientIsGone(req) {
+		aborted := !finished && !p.clientIsGone(req)
+		if aborted {
 			r.countFailure(p)
+		}
+		for i := range p.tried {
+			r.release(&p.tries[i])
+		}
+		if aborted {
 			_ = p.FlushError() // pass on what it sent; the connection is aborted next
 		}
 	}()
 	if !p.isProbe {
 		r.total.Add(1)
 	}
-	b := r.acquire(req)
-	if b == nil {
+	if !r.acquire(p) {
 		r.countFailure(p)
 		w.Header().Set("Retry-After", "1")
 		http.Error(w, "no instance is available", http.StatusServiceUnavailable)
 		finished = true
 		return
 	}
-	p.backends = append(p.backends, b)
 	if req.ContentLength != 0 {
 		// Otherwise the server discards the rest of the body when the response starts.
 		_ = http.NewResponseController(w).EnableFullDuplex() // both protocols support it
@@ -176,8 +180,13 @@ func (r *router) countFailure(p *proxyRequest) {
 		return
 	}
 	r.failed.Add(1)
-	if len(p.backends) > 0 {
-		r.record(p.backend(), time.Since(p.began), true)
+	if p.tried == 0 {
+		return
+	}
+	if t := p.currentTry(); t.succeeded {
+		r.record(t, tryAborted)
+	} else {
+		r.record(t, tryFailed)
 	}
 }
 
@@ -213,14 +222,10 @@ func (r *router) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err == nil || p.clientIsGone(req) || !safeToRetry(req, err) {
 		return resp, err
 	}
-	other := r.acquire(req, p.backends...)
-	if other == nil {
+	if !r.acquire(p) {
 		return nil, err
 	}
-	if !p.isProbe { // the user does not notice, but it counts for that version
-		r.record(p.backend(), time.Since(p.began), true)
-	}
-	p.backends = append(p.backends, other)
+	r.record(&p.tries[0], tryFailed) // the user does not notice, but it counts for that version
 	p.body.closed.Store(false)
 	retry := req.WithContext(req.Context()) // a copy: the transport may still be reading the first try
 	retry.URL = new(*req.URL)
@@ -228,7 +233,7 @@ func (r *router) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 func (p *proxyRequest) send(req *http.Request) (*http.Response, error) {
-	b := p.backend()
+	b := p.currentTry().backend
 	req.URL.Host = b.address
 	if p.isHTTP2 {
 		return b.http2.RoundTrip(req)
@@ -247,7 +252,8 @@ func safeToRetry(req *http.Request, err error) bool {
 
 func (r *router) modifyResponse(resp *http.Response) error {
 	p := proxyRequestOf(resp.Request)
-	b := p.backend()
+	t := p.currentTry()
+	b := t.backend
 	p.isEmpty = resp.ContentLength == 0 && len(resp.Trailer) == 0
 	for _, name := range [...]string{"Content-Type", "Content-Length"} {
 		if resp.Header[name] == nil {
@@ -264,8 +270,10 @@ func (r *router) modifyResponse(resp *http.Response) error {
 	}
 	if resp.StatusCode >= 500 {
 		r.serverErrors.Add(1)
+		r.record(t, tryFailed)
+	} else {
+		t.succeeded = r.record(t, trySucceeded)
 	}
-	r.record(b, time.Since(p.began), resp.StatusCode >= 500)
 	return nil
 }
 
@@ -283,6 +291,7 @@ func (r *router) handleProxyError(w http.ResponseWriter, req *http.Request, err 
 	p := proxyRequestOf(req)
 	p.closeIfBodyIsUnread()
 	if p.clientIsGone(req) {
+		r.countAbandoned(p.currentTry())
 		w.WriteHeader(statusClientClosedRequest)
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"slices"
@@ -47,14 +48,16 @@ type router struct {
 	metrics requestMetrics
 	rules   atomic.Pointer[routingRules]
 
-	mu       sync.Mutex
-	backends []*backend
-	weights  map[deploy.Group]int
-	credit   map[deploy.Group]int // smooth weighted round robin
-	outcomes map[deploy.Group]*outcomes
-	turn     int                  // round robin among the backends of a group
-	idle     chan struct{}        // closed and replaced when a backend has become idle
-	servers  map[int]*http.Server // by port
+	mu        sync.Mutex
+	backends  []*backend
+	weights   map[deploy.Group]int
+	draw      groupDraw
+	weightsID int         // as in requestMetrics
+	tries     *backendTry // a list of those in flight
+	outcomes  map[deploy.Group]*outcomes
+	turn      int                  // round robin among the backends of a group
+	idle      chan struct{}        // closed and replaced when a backend has become idle
+	servers   map[int]*http.Server // by port
 }
 
 // backend is the router's view of one instance. It is guarded by router.mu.
@@ -63,14 +66,15 @@ type backend struct {
 	group        deploy.Group
 	address      string // host:port
 	artifact     string
-	outcomes     *outcomes       // shared by the backends of its group
-	http1, http2 *http.Transport // a request is sent in the protocol that the client used
+	outcomes     *outcomes          // shared by the backends of its group
+	metrics      *deploymentMetrics // likewise
+	http1, http2 *http.Transport    // a request is sent in the protocol that the client used
 	inFlight     int
 	up           bool
 }
 
 func newRouter(log *slog.Logger, host string) *router {
-	r := &router{log: log, host: host, verifyToken: rand.Text(), credit: map[deploy.Group]int{}, outcomes: map[deploy.Group]*outcomes{},
+	r := &router{log: log, host: host, verifyToken: rand.Text(), outcomes: map[deploy.Group]*outcomes{},
 		idle: make(chan struct{}), servers: map[int]*http.Server{}}
 	r.handler = r.newReverseProxy()
 	r.setRules(deploy.Settings{}, "")
@@ -134,7 +138,7 @@ func (r *router) add(g deploy.Group, address, artifact string) *backend {
 	b.http2.Protocols.SetUnencryptedHTTP2(true)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	b.outcomes = r.outcomesLocked(g)
+	b.outcomes, b.metrics = r.outcomesLocked(g), r.metrics.ofGroup(g, artifact)
 	r.backends = append(slices.Clone(r.backends), b)
 	return b
 }
@@ -180,46 +184,44 @@ func (r *router) remove(b *backend) {
 func (r *router) setWeights(w map[deploy.Group]int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.weights, r.credit = w, map[deploy.Group]int{}
+	if !maps.Equal(r.weights, w) {
+		r.weightsID = r.metrics.restartComparison()
+	}
+	r.weights, r.draw = w, newGroupDraw(w)
 }
 
-// acquire chooses a backend that is not in tried, and counts the request as in flight
-// there.
-func (r *router) acquire(req *http.Request, tried ...*backend) *backend {
+// acquire chooses a backend that p has not tried, and counts the request as in flight
+// there. It reports whether there is one.
+func (r *router) acquire(p *proxyRequest) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	usable := func(b *backend) bool { return b.up && !slices.Contains(tried, b) }
+	isRetry, rules := p.tried > 0, r.rules.Load()
+	usable := func(b *backend) bool { return b.up && !(isRetry && b == p.tries[0].backend) }
 	serving := func(b *backend) bool { return usable(b) && r.weights[b.group] > 0 }
-	chosen, decided := r.rules.Load().choose(req, r.backends, serving, usable)
-	if !decided {
-		group, ok := r.nextGroup(serving)
-		if !ok {
-			return nil
-		}
-		chosen = r.leastBusy(func(b *backend) bool { return usable(b) && b.group == group })
-	}
-	if chosen != nil {
-		chosen.inFlight++
-	}
-	return chosen
-}
-
-// nextGroup chooses a group by smooth weighted round robin.
-func (r *router) nextGroup(usable func(*backend) bool) (best deploy.Group, ok bool) {
-	seen, sum := map[deploy.Group]bool{}, 0
-	for _, b := range r.backends {
-		if !usable(b) || seen[b.group] {
-			continue
-		}
-		seen[b.group] = true
-		sum += r.weights[b.group]
-		r.credit[b.group] += r.weights[b.group]
-		if len(seen) == 1 || r.credit[b.group] > r.credit[best] {
-			best = b.group
+	chosen, by := rules.choose(p.request, r.backends, serving, usable)
+	if by == routeWeighted {
+		if group, ok := r.draw.next(r.backends, usable); ok {
+			chosen = r.leastBusy(func(b *backend) bool { return usable(b) && b.group == group })
 		}
 	}
-	r.credit[best] -= sum
-	return best, len(seen) > 0
+	if chosen == nil {
+		return false
+	}
+	if isRetry {
+		by = routeDirect
+	}
+	chosen.inFlight++
+	t := &p.tries[p.tried]
+	p.tried++
+	t.backend, t.began, t.route, t.weightsID, t.request, t.rules = chosen, p.began, by, r.weightsID, p.request, rules
+	if p.request.ContentLength != 0 {
+		t.upload = &p.body
+	}
+	if p.isProbe {
+		t.counted.Store(true)
+	}
+	r.linkLocked(t)
+	return true
 }
 
 // leastBusy chooses round robin among the backends with the fewest requests in flight.
@@ -241,10 +243,11 @@ func (r *router) leastBusy(usable func(*backend) bool) *backend {
 	return free[r.turn%len(free)]
 }
 
-func (r *router) release(b *backend) {
+func (r *router) release(t *backendTry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if b.inFlight--; b.inFlight == 0 {
+	r.unlinkLocked(t)
+	if t.backend.inFlight--; t.backend.inFlight == 0 {
 		close(r.idle)
 		r.idle = make(chan struct{})
 	}

@@ -25,10 +25,10 @@ const cookieInstance = "penstock_instance"
 // router's own probes.
 type probeGroupKey struct{}
 
-// choose returns the backend that the request asks for, or nil if there is none.
-// decided means that the weights do not apply. serving matches the backends that get
-// traffic; up also matches those that do not get any yet.
-func (u *routingRules) choose(req *http.Request, list []*backend, serving, up func(*backend) bool) (b *backend, decided bool) {
+// choose returns the backend that the request asks for, or nil if there is none. With
+// routeWeighted, the caller draws one. serving matches the backends that get traffic;
+// up also matches those that do not get any yet.
+func (u *routingRules) choose(req *http.Request, list []*backend, serving, up func(*backend) bool) (b *backend, by route) {
 	first := func(ok func(*backend) bool) *backend {
 		if i := slices.IndexFunc(list, ok); i >= 0 {
 			return list[i]
@@ -36,22 +36,24 @@ func (u *routingRules) choose(req *http.Request, list []*backend, serving, up fu
 		return nil
 	}
 	if wanted, ok := req.Context().Value(probeGroupKey{}).(deploy.Group); ok {
-		return first(func(b *backend) bool { return up(b) && b.group == wanted }), true
+		return first(func(b *backend) bool { return up(b) && b.group == wanted }), routeDirect
 	}
 	if u.previewHeader != "" && req.Header.Get(u.previewHeader) == u.previewValue {
 		if b := first(func(b *backend) bool { return up(b) && b.group == u.previewGroup }); b != nil {
-			return b, true
+			return b, routeDirect
 		}
 	}
 	if !u.sticky {
-		return nil, false
+		return nil, routeWeighted
 	}
 	cookie, err := req.Cookie(cookieInstance)
 	if err != nil {
-		return nil, false
+		return nil, routeWeighted
 	}
-	b = first(func(b *backend) bool { return serving(b) && b.id == cookie.Value })
-	return b, b != nil
+	if b = first(func(b *backend) bool { return serving(b) && b.id == cookie.Value }); b != nil {
+		return b, routePinned
+	}
+	return nil, routeWeighted
 }
 
 // setRules applies a release's routing settings. beside is the group of the new version

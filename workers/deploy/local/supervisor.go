@@ -142,7 +142,7 @@ func (s *supervisor) restartReleases() error {
 	}
 	for _, r := range keep {
 		for _, in := range s.adopted[r.Attempt] {
-			s.outputs.setArtifact(s.logPath(in.Name()), r.Artifact)
+			s.outputs.setRelease(s.logPath(in.Name()), r)
 		}
 	}
 	if err != nil || len(keep) == 0 {

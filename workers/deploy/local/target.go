@@ -122,9 +122,7 @@ func (t *target) start(ctx context.Context, r deploy.Release, running ...host.In
 	}
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
-	if !t.s.runsLocked(r.Artifact) {
-		t.s.router.metrics.forget(r.Artifact) // drop the metrics of its earlier deployment
-	}
+	t.s.router.metrics.register(id, r)
 	t.s.groups[id] = g
 	return id, nil
 }
@@ -234,15 +232,6 @@ func (s *supervisor) newGroupID() deploy.Group {
 	defer s.mu.Unlock()
 	s.lastGroup++
 	return deploy.Group(fmt.Sprintf("g%d", s.lastGroup))
-}
-
-func (s *supervisor) runsLocked(artifact string) bool {
-	for _, g := range s.groups {
-		if g.release.Artifact == artifact {
-			return true
-		}
-	}
-	return false
 }
 
 func (s *supervisor) group(id deploy.Group) (*group, error) {

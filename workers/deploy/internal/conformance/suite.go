@@ -397,7 +397,7 @@ func routerMetrics(t *testing.T, s *testEnv) {
 	if seen.New.Requests != 20 || seen.New.Errors != 5 || seen.Old.Requests != 20 || seen.Old.Errors != 0 {
 		t.Errorf("%+v", seen)
 	}
-	if seen.New.P50 <= 0 || seen.New.P99 < seen.New.P50 || seen.Window < deploy.Span(time.Minute) {
+	if seen.New.P50 <= 0 || seen.New.P99 < seen.New.P50 || seen.Window < deploy.Span(59*time.Second) {
 		t.Errorf("%+v", seen)
 	}
 	reader, ok := s.site.Driver.(deploy.Reader)
