@@ -53,6 +53,9 @@ func ShippedKinds() map[string]*TaskKind {
 				"weight": "int?", "step": "int?", "undo": "string?"}, // set by the engine: traffic share, canary step, and the artifact to roll back
 			Outputs: map[string]string{"url": "string", "artifact": "string", "previous": "string", "instances": "int", "durationMs": "int",
 				"requests": "int?", "errors": "int?"}}, // served by the new version so far
+		"run": {Runs: events.RunsOnce, Status: true,
+			Inputs:  map[string]string{"artifact": "string?", "args": "list(string)?", "command": "list(string)?", "env": "map(string)?", "service": "string?"},
+			Outputs: map[string]string{"artifact": "string", "exitCode": "int", "output": "map(any)?"}},
 		"sample": {Runs: events.RunsRepeatable,
 			Inputs: map[string]string{"query": "map(string)", "metric": "string", "artifact": "string?",
 				"version": "map(string)?", "baseline": "map(string)?", "window": "duration?"},
@@ -145,6 +148,13 @@ var builtinInputDocs = map[string]map[string]string{
 		"undo":           "Artifact to roll back. Set by the engine.",
 		"action":         "Set by the engine for penstock environments stop and remove.",
 	},
+	"run": {
+		"artifact": "Digest of the artifact to run. Default: the one that is live in the environment.",
+		"args":     "Arguments for the application, instead of the target's. Either args or command is required.",
+		"command":  "On docker: a program and arguments that replace the image's entrypoint.",
+		"env":      "Environment variables in addition to the target's. The value secret:db is replaced with the state's secret db.",
+		"service":  "In a Compose stack: the service to run. Default: the target's service.",
+	},
 	"sample": {
 		"query":    "One provider (prometheus, http, router, log or command) and its query.",
 		"metric":   "Name of the metric in the analysis.",
@@ -177,7 +187,7 @@ func ShowsInput(kind, input string) string {
 		return "other users of the host can see program arguments; pass it in env of a command task"
 	case "build.buildArgs", "build.stage":
 		return "it is visible in the docker command's arguments and in the image's history; pass it in buildSecrets"
-	case "deploy.args":
+	case "deploy.args", "run.args", "run.command":
 		return "other users of the host can see program arguments; pass it in env"
 	case "notify.channel", "notify.title", "notify.text", "notify.markup":
 		return "notifications are visible to their recipients"
@@ -189,8 +199,8 @@ func ShowsInput(kind, input string) string {
 func ShippedInput(kind, input string) string { return builtinInputDocs[kind][input] }
 
 func (k *docChecker) checkTaskKind(t *TaskKind) {
-	if t.Metadata.Name == "image" { // only a warning, because existing files define their own image kind
-		k.warnAtKey("metadata.name", "shipped-kind", "choose another name to use both", `task kind "image" replaces the built-in kind`)
+	if t.Metadata.Name == "image" || t.Metadata.Name == runKind { // only a warning, because existing files define their own kinds with these names
+		k.warnAtKey("metadata.name", "shipped-kind", "choose another name to use both", "task kind %q replaces the built-in kind", t.Metadata.Name)
 	} else if ShippedKinds()[t.Metadata.Name] != nil {
 		k.errorAtValue("metadata.name", "shipped-kind", "choose another name", "task kind %q is built in and cannot be redefined", t.Metadata.Name)
 	}

@@ -95,7 +95,7 @@ func (c *Catalog) TellsAuthors(w *Workflow) bool {
 	for _, w := range append(c.StartedBy(w), w) {
 		for _, s := range w.Spec.States {
 			for _, b := range s.Bodies() {
-				if b.Task == "build" || b.Task == "image" || b.Task != "" && builtinKinds[b.Task] == nil {
+				if b.Task == "build" || b.Task == "image" || b.Task != "" && (builtinKinds[b.Task] == nil || b.Task == runKind && !c.Kinds[runKind].IsBuiltinRun()) {
 					return true
 				}
 			}
@@ -105,15 +105,19 @@ func (c *Catalog) TellsAuthors(w *Workflow) bool {
 }
 
 // OnlyReleases reports whether w and the workflows that it starts only release
-// flags. Such a change has no authors.
+// flags or run the live version of an application. Such a change has no authors.
 func (c *Catalog) OnlyReleases(w *Workflow) bool {
 	releases := false
 	for _, w := range append(c.StartedBy(w), w) {
-		if slices.ContainsFunc(w.Spec.Finally, func(f *Finally) bool { return f.Environment != "" }) {
+		if slices.ContainsFunc(w.Spec.Finally, func(f *Finally) bool { return f.Environment != "" && !f.RunsLive(c.Kinds) }) {
 			return false
 		}
 		for _, s := range w.Spec.States {
 			for _, b := range s.Bodies() {
+				if b.RunsLive(c.Kinds) {
+					releases = true
+					continue
+				}
 				if b.Release == nil && b.Doing().Environment != "" || b.Task == "build" || b.Task == "image" {
 					return false
 				}

@@ -67,6 +67,7 @@ func (k *docChecker) checkActivity(path string, a *Activity, each *ForEach) {
 	k.rejectSecretsInInputs(path+".with", a.With)
 	k.warnUnlistedSecretRefs(path+".with", a)
 	k.checkUndo(path+".undo", a)
+	k.checkRunTasks(path, a, each)
 	if a.Task == "" || !requireKnownKey(k, path+".task", refTaskKind, a.Task, k.catalog.Kinds) {
 		return
 	}
@@ -220,7 +221,7 @@ func (k *docChecker) checkTaskOutputs(path string, a *Activity) {
 // warnUnlistedSecretRefs warns about secret:NAME environment variables whose secret
 // the task does not request.
 func (k *docChecker) warnUnlistedSecretRefs(path string, a *Activity) {
-	if a.With["env"] == nil || a.Task != "command" && a.Task != "deploy" {
+	if a.With["env"] == nil || a.Task != "command" && a.Task != "deploy" && !k.catalog.Kinds[a.Task].IsBuiltinRun() {
 		return
 	}
 	env, _ := a.With["env"].Value.(map[string]any)

@@ -265,6 +265,7 @@ func (k *docChecker) checkWorkflow(w *Workflow) {
 			k.errorAtKey(path+".undo", "misplaced-key", "remove it; finally tasks are never undone", "undo is not allowed in a finally task")
 		}
 		k.checkActivity(path, &f.Activity, nil)
+		k.checkFinallyRun(path, &f.Activity)
 		k.checkRetries(path, &f.Activity)
 		k.checkPool(w, path, &Body{Activity: f.Activity}, nil)
 	}

@@ -59,7 +59,7 @@ func (a *app) workerCommand() *cobra.Command {
 	var kinds string
 	cmd := &cobra.Command{
 		Use:   "worker",
-		Short: "Run tasks: build, image, test, scan, deploy, sample, notify, command",
+		Short: "Run tasks: build, image, test, scan, deploy, run, sample, notify, command",
 		Long: `Receives tasks and runs each in its own directory. A worker can run on any host
 that can reach the server, with its own credential (penstock auth worker add).
 After SIGTERM, running tasks finish; a second SIGTERM stops it immediately.`,
@@ -76,7 +76,7 @@ After SIGTERM, running tasks finish; a second SIGTERM stops it immediately.`,
 			if err != nil {
 				return err
 			}
-			if served["deploy"] != nil {
+			if served["deploy"] != nil || served["run"] != nil {
 				go a.monitorTargets(cmd.Context(), to)
 				o.deployTargets = to
 			}
@@ -173,6 +173,7 @@ func builtinHandlers(kinds []string, to *targetDrivers) (map[string]workers.Hand
 		"test":    test.New(test.Options{}),
 		"scan":    scan.New(scan.Options{}),
 		"deploy":  deploy.New(to.byName()),
+		"run":     deploy.NewRun(to.byName()),
 		"notify":  notify.New(notify.Options{}),
 		"command": command.Handler{},
 		"sample":  sample.New(sample.Options{Commands: !to.commandsDisabled, Targets: to.byName()}),

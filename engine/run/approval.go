@@ -445,6 +445,9 @@ func (x *step) approvalContent(a *Approval) (digest string, bound map[string]str
 			continue
 		}
 		bound["what goes to "+env] = artifactsText(goes)
+		if len(goes) == 0 && x.onlyRunsLive(env) {
+			bound["what goes to "+env] = "nothing; the live version runs once"
+		}
 	}
 	of := record.Values{"run": x.s.ID, "definition": x.s.Def, "state": a.State, "visit": int64(a.Visit), "binds": binds, "artifacts": artifacts}
 	if t := x.rolloutAwaitingApproval(); a.Step > 0 && t != nil && len(t.Named) > 0 {

@@ -232,6 +232,15 @@ func LockedArtifacts(d Definitions, s *State, in record.Input) []string {
 			}
 		}
 	}
+	locked := slices.Collect(maps.Keys(s.Grants))
+	if in.Granted != nil {
+		locked = append(locked, in.Granted.Environment)
+	}
+	for _, env := range locked {
+		for _, ref := range x.artifactsToRun(env) {
+			digests[events.ArtifactDigest(ref)] = true
+		}
+	}
 	for _, e := range s.Effects { // include started deployments, because another state may resume a canary
 		for _, ref := range e.artifacts() {
 			digests[events.ArtifactDigest(ref)] = true

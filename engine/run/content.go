@@ -17,10 +17,18 @@ import (
 )
 
 // artifactsFor returns the sorted artifacts that the run would deploy to an
+// environment or execute there with a run task.
+func (x *step) artifactsFor(env string) []string {
+	artifacts := append(x.artifactsToDeploy(env), x.artifactsToRun(env)...)
+	slices.Sort(artifacts)
+	return slices.Compact(artifacts)
+}
+
+// artifactsToDeploy returns the sorted artifacts that the run would deploy to an
 // environment. An unknown artifact is "", and the result is nil if none is known
 // yet. It uses the current state if that deploys there, and otherwise the first such
 // state in the file, so that an approval of one artifact cannot admit another.
-func (x *step) artifactsFor(env string) []string {
+func (x *step) artifactsToDeploy(env string) []string {
 	if st := x.currentState(); st != nil {
 		if artifacts := x.artifactsIn(st, env); len(artifacts) > 0 {
 			return artifacts

@@ -53,6 +53,9 @@ func (x *step) recordEffectStart(t *Task) {
 			e.Previous = e.Before.Artifact
 		}
 	}
+	if x.isRunTask(t) {
+		e.Artifact = t.Artifact
+	}
 	if t.Roll != nil {
 		e.Step = t.Roll.Step
 	}

@@ -177,7 +177,7 @@ func (x *step) handleEnvironmentStatus(e *record.EnvState) {
 // promotionSpec returns an environment's promotion requirement, or nil if none
 // applies.
 func (x *step) promotionSpec(env string) *workflows.Promotion {
-	if e := x.d.Now.Environment(env); e != nil && x.s.Redeploy == nil {
+	if e := x.d.Now.Environment(env); e != nil && x.s.Redeploy == nil && e.Spec.Promotes() != nil && !x.onlyRunsLive(env) {
 		return e.Spec.Promotes()
 	}
 	return nil

@@ -322,7 +322,7 @@ func (x *step) findNewerDeployments(from string) {
 	x.newerDeployments = map[string]*record.Deployment{}
 	for _, env := range targetEnvironments(x.d.Now, x.statesReachableFrom(from)) {
 		live := x.in.Live[env]
-		if live == nil || live.Run == x.s.ID || live.At <= x.s.StartedAt || slices.ContainsFunc(x.artifactsFor(env), func(a string) bool { return SameArtifact(a, live.Artifact) }) {
+		if live == nil || live.Run == x.s.ID || live.At <= x.s.StartedAt || slices.ContainsFunc(x.artifactsToDeploy(env), func(a string) bool { return SameArtifact(a, live.Artifact) }) {
 			continue
 		}
 		x.newerDeployments[env] = live

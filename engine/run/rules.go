@@ -50,7 +50,8 @@ func (x *step) environmentRules(envs []string) []envRule {
 		}
 		add := func(of string, list []*workflows.Rule) {
 			for i, r := range list {
-				if rule := (envRule{name, e.Metadata.Name, of, fmt.Sprintf("spec.require[%d]", i), r}); !x.isExpedited() || !rule.readsVotes() {
+				rule := envRule{name, e.Metadata.Name, of, fmt.Sprintf("spec.require[%d]", i), r}
+				if exempt := x.isExpedited() && rule.readsVotes() || rule.readsOnlyArtifact() && x.onlyRunsLive(name); !exempt {
 					rules = append(rules, rule)
 				}
 			}

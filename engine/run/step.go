@@ -176,7 +176,7 @@ func (x *step) startRun(prev *State) {
 		}
 		started.Redeploy, started.Environment, started.Reason = r.Kind, r.Environment, r.Reason
 	}
-	if x.s.Parent == nil && x.d.Now.OnlyReleases(wf) { // a flag release has no code change, and so no authors
+	if x.s.Parent == nil && x.d.Now.OnlyReleases(wf) { // there is no code change, and so no authors
 		x.s.AuthorsSet = true
 	}
 	x.recordStarterNames()

@@ -73,7 +73,7 @@ func (x *step) queueTask(t *Task) {
 		return
 	}
 	x.addLiveCommits(t, with)
-	if x.blockDeployment(t) || !x.reserveTaskSpace(t, with) {
+	if x.blockDeployment(t) || x.blockMarkedRun(t) || !x.reserveTaskSpace(t, with) {
 		return
 	}
 	t.ID = x.taskID(t)
@@ -180,7 +180,7 @@ func (x *step) evalTaskInputs(t *Task, a workflows.Activity) (map[string]any, er
 	}
 	x.addDeployInputs(t, with)
 	x.addUndoInputs(t, with)
-	return with, nil
+	return with, x.addRunArtifact(t, a, with)
 }
 
 // handleAttemptStart grants an attempt to the first worker that requests it.
@@ -347,7 +347,8 @@ func (x *step) finishAttempt(t *Task, r events.Result, outputs record.Values) {
 
 // unknownResultReason returns why the result of a run-once attempt is unknown even
 // though its worker reported, or "". That is the case if the worker was stopped or
-// crashed, or if the attempt timed out and its kind supports status checks.
+// crashed, or if the attempt timed out and its kind supports status checks. A run
+// task that times out is known to have been stopped.
 func (x *step) unknownResultReason(t *Task, r events.Result) string {
 	kind := x.d.Kinds[t.Kind]
 	switch {
@@ -356,7 +357,7 @@ func (x *step) unknownResultReason(t *Task, r events.Result) string {
 		return fmt.Sprintf("worker %s was stopped during the task", t.Worker)
 	case r.Outcome == events.Failed && r.Error.Code == events.CodeWorkerPanic:
 		return fmt.Sprintf("worker %s crashed during the task: %s", t.Worker, r.Error.Message)
-	case r.Outcome == events.TimedOut && !t.Deploys && t.Status == taskRunning && kind != nil && kind.Spec.Status:
+	case r.Outcome == events.TimedOut && !t.Deploys && t.Status == taskRunning && kind != nil && kind.Spec.Status && !kind.IsBuiltinRun():
 		return fmt.Sprintf("worker %s stopped the task at its timeout", t.Worker)
 	}
 	return ""

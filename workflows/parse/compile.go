@@ -228,6 +228,9 @@ func (c *compiler) compileTaskInputs(with map[string]*workflows.Data, kind strin
 	declared := map[string]string{}
 	if k := c.catalog.Kinds[kind]; k != nil {
 		declared = k.Spec.Inputs
+		if k.Origin.Digest != "" { // a custom kind can have the name of a built-in one
+			kind = ""
+		}
 	}
 	for _, name := range sortedKeys(with) {
 		want, _ := workflows.Optional(declared[name])

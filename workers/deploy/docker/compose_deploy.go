@@ -190,16 +190,23 @@ func (c *stackDeployment) validateAndPull(ctx context.Context) error {
 		if err := c.Bring(ctx, r, c.artifacts, c.reporter); err != nil {
 			return driver.ArtifactUnavailable(s.artifact, err)
 		}
-		ref, _, err := c.findImage(ctx, c.engine, s.artifact)
-		if err != nil {
+		var err error
+		if s.image, err = c.composeImage(ctx, s.artifact); err != nil {
 			return err
-		}
-		if s.image = s.artifact; ref != s.artifact || !strings.Contains(ref, "@") { // a local image that was never pushed to a registry
-			s.image = c.retentionTag(s.artifact)
 		}
 		c.desired[service] = s
 	}
 	return nil
+}
+
+// composeImage returns the reference by which Compose finds an artifact's image on
+// the host.
+func (s *composeStack) composeImage(ctx context.Context, artifact string) (string, error) {
+	ref, _, err := s.findImage(ctx, s.engine, artifact)
+	if ref != artifact || !strings.Contains(ref, "@") { // a local image that was never pushed to a registry
+		return s.retentionTag(artifact), err
+	}
+	return artifact, err
 }
 
 // findComposeCommand selects the docker compose plugin, or else the standalone

@@ -67,6 +67,18 @@ func (d *Driver) Settle(ctx context.Context, r deploy.Request, to deploy.Reporte
 	return d.runOnHosts(ctx, r, to, func(f hostGroup, r deploy.Request) events.Result { return f.resolveAttempt(ctx, r, to) })
 }
 
+// RunOnce implements deploy.Runner. It uses the environment's first host, which
+// remembers the attempt.
+func (d *Driver) RunOnce(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
+	c, err := parseConfig(r)
+	if err != nil {
+		return driver.Untouched(ctx, err)
+	}
+	f := d.newHostGroup(r.Environment, c, false)
+	defer f.close()
+	return f.prefixHostName(f[0], f[0].deployer.RunOnce(ctx, c.supervisorRequest(r), from, f.hostReporter(f[0], to)))
+}
+
 func (d *Driver) runOnHosts(ctx context.Context, r deploy.Request, to deploy.Reporter, do func(hostGroup, deploy.Request) events.Result) events.Result {
 	c, err := parseConfig(r)
 	if err != nil {

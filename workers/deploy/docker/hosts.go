@@ -29,6 +29,7 @@ type groupHost struct {
 type hostDeployer interface {
 	deploy.Watcher
 	deploy.Reader
+	deploy.Runner
 	Status(ctx context.Context, r deploy.Request) (local.State, error)
 	Output(ctx context.Context, r deploy.Request, after string) (events.DeployedOutput, error)
 }

@@ -17,6 +17,8 @@ import (
 // fakeHost is a host on which every deployment succeeds, except that of the artifact
 // "bad".
 type fakeHost struct {
+	deploy.Runner // unused
+
 	live, canary string
 	weight       int
 	results      map[string]events.Result // by attempt

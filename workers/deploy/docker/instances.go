@@ -266,6 +266,7 @@ type instance struct {
 	started       time.Time
 	done          chan struct{}
 	exitReason    string // valid after done is closed
+	exitCode      *int   // valid after done is closed; nil if unknown
 }
 
 func (h *containerRuntime) inspectInstance(ctx context.Context, id string) (*instance, error) {
@@ -314,6 +315,9 @@ func (in *instance) waitForExit(ctx context.Context) bool {
 	select {
 	case end := <-waited.Result:
 		in.exitReason = in.describeExit(ctx, int(end.StatusCode))
+		if end.Error == nil {
+			in.exitCode = new(int(end.StatusCode))
+		}
 		return true
 	case err := <-waited.Error:
 		in.exitReason = "the container was removed"
@@ -360,6 +364,14 @@ func (in *instance) Started() time.Time    { return in.started }
 func (in *instance) Done() <-chan struct{} { return in.done }
 func (in *instance) Exit() string          { return in.exitReason }
 func (in *instance) Unlucky() bool         { return false }
+
+// ExitCode implements host.ExitCoder.
+func (in *instance) ExitCode() (int, bool) {
+	if in.exitCode == nil {
+		return 0, false
+	}
+	return *in.exitCode, true
+}
 
 // Check implements host.Instance.
 func (in *instance) Check(ctx context.Context, command []string) error {

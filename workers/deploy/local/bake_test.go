@@ -90,4 +90,8 @@ func TestCheckSupport_RejectsAnOlderSupervisor(t *testing.T) {
 	if unsent, ok := errors.AsType[*unsentError](err); !ok || unsent.result.Error.Code != "supervisor_outdated" || !strings.Contains(err.Error(), "healthStatus and init") {
 		t.Errorf("got %v", err)
 	}
+	v.request = deploy.Request{Once: &deploy.Once{}}
+	if err := v.checkSupport(t.Context(), c); err == nil || !strings.Contains(err.Error(), "does not support run tasks") {
+		t.Errorf("for a run task: got %v", err)
+	}
 }

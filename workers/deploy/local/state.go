@@ -70,6 +70,7 @@ type pendingAttempt struct {
 	Accepted time.Time `json:"accepted"`
 	Removes  bool      `json:"removes,omitempty"`  // it leaves nothing live
 	Unsplits bool      `json:"unsplits,omitempty"` // it removes the canary
+	Once     bool      `json:"once,omitempty"`     // it runs the application once
 	Served   bool      `json:"served,omitempty"`   // it has served or interrupted traffic
 }
 

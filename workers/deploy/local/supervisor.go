@@ -185,6 +185,8 @@ func (s *supervisor) resultAfterCrash(p pendingAttempt, restored error) events.R
 			"instances": instances, "durationMs": since.Sub(p.Accepted).Milliseconds()}})
 	}
 	switch {
+	case p.Once:
+		return driver.ExitUnknown("supervisor_lost", "the environment's supervisor stopped during the task")
 	case restored != nil:
 		return events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "supervisor_lost",
 			Message: fmt.Sprintf("the environment's supervisor stopped during the deployment, and the previous release could not be restored: %v", restored)}}
@@ -226,19 +228,21 @@ func (s *supervisor) submit(r deploy.Request) (refused *events.Result, err error
 			r.Environment, r.Fence.Grant, r.Fence.Version, s.state.Fence.Grant, s.state.Fence.Version), false))), nil
 	}
 	for _, d := range s.deployments {
-		if d.finished() == nil && !d.request.Fence.Before(r.Fence) {
+		if d.finished() == nil && !d.request.Fence.Before(r.Fence) && !sharesGrant(d.request, r) {
 			return new(markUndone(workers.Fail("busy", fmt.Sprintf("environment %q is busy: attempt %s is already in progress under the same grant", r.Environment, d.request.Attempt), true))), nil
 		}
 	}
 	if err := s.update(func(st *state) {
 		st.Environment, st.Fence = r.Environment, r.Fence
-		st.Pending = append(slices.Clone(st.Pending), pendingAttempt{Attempt: r.Attempt, Accepted: time.Now().UTC(), Removes: r.Removes(),
+		st.Pending = append(slices.Clone(st.Pending), pendingAttempt{Attempt: r.Attempt, Accepted: time.Now().UTC(), Removes: r.Removes(), Once: r.Once != nil,
 			Unsplits: st.Beside != nil && events.ArtifactDigest(r.Undo) == events.ArtifactDigest(st.Beside.Release.Artifact)})
 	}); err != nil {
 		return nil, err
 	}
 	for _, d := range s.deployments {
-		d.cancel(errSuperseded) // all are older; finished ones are unaffected
+		if !sharesGrant(d.request, r) {
+			d.cancel(errSuperseded) // it is older; finished ones are unaffected
+		}
 	}
 	d := newDeployment(s.ctx, r)
 	s.deployments[r.Attempt] = d
@@ -308,6 +312,10 @@ func (s *supervisor) deployment(attempt string) *deployment {
 
 // runDeployment waits for the deployment's turn and runs it.
 func (s *supervisor) runDeployment(d *deployment) {
+	if d.request.Once != nil {
+		s.runOnce(d)
+		return
+	}
 	limit := time.Duration(d.request.Timeout)
 	if limit <= 0 {
 		limit = defaultTimeout

@@ -23,6 +23,7 @@ func newerSettings(r deploy.Request) map[string]bool {
 		"healthInterval": set.HealthInterval != 0,
 		"healthStatus":   set.HealthStatus != 0,
 		"init":           r.Options["init"] != nil,
+		"run tasks":      r.Once != nil,
 		"stopTimeout":    c.StopTimeout != 0,
 		"workers":        len(set.Workers) > 0,
 	}

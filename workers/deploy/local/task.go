@@ -174,7 +174,7 @@ func (v *taskSession) sendSecrets(ctx context.Context, c *client) error {
 
 // transferArtifact copies the artifact to the site, if the request has one.
 func (v *taskSession) transferArtifact(ctx context.Context) error {
-	if v.request.Removes() {
+	if v.request.Artifact == "" {
 		return nil
 	}
 	return v.site.transferArtifact(ctx, v.request, v.artifacts, v.to)

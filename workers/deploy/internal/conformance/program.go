@@ -26,10 +26,14 @@ import (
 //	               "strict", 400 unless Host is shop.example, 301 unless forwarded from HTTPS
 //
 // If its last argument is "crash", it exits; if that is "worker", it listens on no port.
+// With "once ACTION", it does a job and exits; see onceMain.
 // Otherwise it listens on all addresses of its host or container, unless HOST restricts
 // it to loopback.
 func Main(args []string) {
 	fmt.Println("version", args[0])
+	if args[len(args)-2] == "once" {
+		onceMain(args[0], args[len(args)-1])
+	}
 	if args[len(args)-1] == "crash" {
 		os.Exit(7)
 	}

@@ -62,6 +62,12 @@ type Instance interface {
 	Stop()
 }
 
+// ExitCoder is an Instance that reports its exit code.
+type ExitCoder interface {
+	// ExitCode is valid after Done. The code is negative if a signal ended the instance.
+	ExitCode() (code int, known bool)
+}
+
 // Site is how a worker reaches the supervisor of an environment.
 type Site interface {
 	// Dial connects to the supervisor's control socket, and starts a supervisor if none is
