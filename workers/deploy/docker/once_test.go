@@ -1,6 +1,7 @@
 package docker
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,6 +48,7 @@ volumes:
 `)
 	f.write("compose.override.yaml", "services: {web: {environment: {GREETING: hello}}}")
 	stack := openStack(t, f.driver, f.target)
+	t.Cleanup(func() { stack.tearDown(context.Background()) })
 	running := func(service string) (ids []string) {
 		containers, err := stack.allContainers(t.Context())
 		if err != nil {
@@ -61,7 +63,7 @@ volumes:
 	}
 
 	r := f.request("shop", f.v1)
-	r.Once = &deploy.Once{Command: []string{programPath, "conform", "$other", "ok", "once", "0"}}
+	r.Attempt, r.Once = "command", &deploy.Once{Command: []string{programPath, "conform", "$other", "ok", "once", "0"}}
 	result := f.driver.RunOnce(t.Context(), r, nil, testReporter{t})
 	requireSuccess(t, result)
 	database := running("db")
