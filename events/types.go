@@ -67,7 +67,7 @@ const (
 	GlassReminded       = "dev.penstock.glass.reminded.v1"       // State, Environment, By, Reason, ReviewBy: the review of an emergency override is overdue. Repeated daily, even after the run has ended
 
 	DeploymentStep   = "dev.penstock.deployment.step.v1"   // State, Environment, Reason: the next step of a deployment started
-	DeploymentJudged = "dev.penstock.deployment.judged.v1" // State, Environment, Outcome, Reasons: an analysis succeeded, failed or was inconclusive. `reasons` lists the deciding metrics
+	DeploymentJudged = "dev.penstock.deployment.judged.v1" // State, Environment, Outcome, Reasons, Comparisons: an analysis succeeded, failed or was inconclusive. `reasons` lists the deciding metrics
 	EffectUndone     = "dev.penstock.effect.undone.v1"     // State, Environment, Artifact: the work of a state was undone. `artifact` is the restored artifact, if any
 
 	DeploymentSkipped = "dev.penstock.deployment.skipped.v1" // State, Environment, Artifact, Reason: a deployment did not start, because a newer version is live or this one was rolled back
@@ -187,6 +187,8 @@ type Happening struct {
 	Seats    []SeatView `json:"seats,omitempty"`    // the quorum: each `role`, the `count` of approvals it needs, and how many are `taken`
 	Closure  *Closure   `json:"closure,omitempty"`  // why the environment is closed: `kind` (freeze, hold, window or invalid), `by` and `reason`
 	Standard bool       `json:"standard,omitempty"` // the notification has the standard status text, not text from a template, digest or override reminder
+
+	Comparisons []Comparison `json:"comparisons,omitempty"` // the statistical comparisons of an analysis: each `metric`, its `verdict`, and the counts of both versions
 
 	Why []WaitReason `json:"why,omitempty"` // what the run waits for, as in `penstock why RUN -o json`, truncated to 8 KiB
 }

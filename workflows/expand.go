@@ -199,6 +199,13 @@ func (x *expander) expandRollout(path string, b *Body, as string) {
 		}
 	}
 	for i, m := range d.Analysis {
+		if m.Compare != "" {
+			x.addComment(indexPath(at+".analysis", i), "rolls back if the new version is statistically worse than the old one")
+			if m.MinRequests == 0 {
+				x.setKeys(indexPath(at+".analysis", i), Pair{"minRequests", m.RequiredRequests(), "default: with fewer requests, the analysis is inconclusive"})
+			}
+			continue
+		}
 		if m.Fail == nil {
 			x.addComment(indexPath(at+".analysis", i), "any sample that does not pass counts as failed")
 		}

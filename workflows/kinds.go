@@ -58,8 +58,11 @@ func ShippedKinds() map[string]*TaskKind {
 			Outputs: map[string]string{"artifact": "string", "exitCode": "int", "output": "map(any)?"}},
 		"sample": {Runs: events.RunsRepeatable,
 			Inputs: map[string]string{"query": "map(string)", "metric": "string", "artifact": "string?",
-				"version": "map(string)?", "baseline": "map(string)?", "window": "duration?"},
-			Outputs: map[string]string{"value": "double", "baseline": "double?"}},
+				"version": "map(string)?", "baseline": "map(string)?", "window": "duration?",
+				"cursor": "string?", "compare": "string?", "total": "string?"},
+			Outputs: map[string]string{"value": "double", "baseline": "double?", "cursor": "string?",
+				"total": "int?", "bad": "int?", "baselineTotal": "int?", "baselineBad": "int?", // to compare errors
+				"bounds": "list(double)?", "buckets": "list(int)?", "baselineBuckets": "list(int)?"}}, // to compare latency
 		"notify": {Runs: events.RunsRepeatable,
 			Inputs: map[string]string{"channel": "string", "url": "string?", "title": "string?", "text": "string",
 				"attempts": "int?",           // delivery attempts within the task
@@ -159,7 +162,10 @@ var builtinInputDocs = map[string]map[string]string{
 		"query":    "One provider (prometheus, http, router, log or command) and its query.",
 		"metric":   "Name of the metric in the analysis.",
 		"artifact": "Digest of the new version.",
-		"version":  "Details of the new version: digest, repository, commit, branch and tag. Set by the engine.",
+		"version":  "Details of the new version: digest, repository, commit, branch, tag and deployment.run. Set by the engine.",
+		"cursor":   "The cursor output of the metric's previous sample, where this one starts. Set by the engine.",
+		"compare":  "errors or latency, to return counts for a statistical comparison.",
+		"total":    "To compare errors from Prometheus: the counter of all requests.",
 		"baseline": "The same details for the previous version. Set by the engine.",
 		"window":   "Time range that the sample covers, which is the metric's every. Set by the engine. Default: 1m.",
 	},

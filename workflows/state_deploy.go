@@ -21,7 +21,7 @@ type Deploy struct {
 	Artifacts   map[string]*Data `yaml:"artifacts" json:"artifacts,omitempty"` // instead of artifact: several artifacts by name. Other names stay at their live version
 	With        map[string]*Data `yaml:"with" json:"with,omitempty"`
 	Steps       []*Step          `yaml:"steps" json:"steps,omitempty" validate:"dive"`       // with canary: the steps, in order
-	Analysis    []*Metric        `yaml:"analysis" json:"analysis,omitempty" validate:"dive"` // the metrics that analyze steps evaluate
+	Analysis    []*Metric        `yaml:"analysis" json:"analysis,omitempty" validate:"dive"` // the metrics that analyze steps evaluate, or auto to compare errors and latency with the old version
 	Resume      string           `yaml:"resume" json:"resume,omitempty"`                     // the state whose unfinished deployment continues after the step where it stopped
 }
 
@@ -38,17 +38,24 @@ type Step struct {
 // Metric is a measurement that is evaluated during a deployment.
 type Metric struct {
 	Name     string            `yaml:"name" json:"name" validate:"required"`                         // name of the metric, shown to users
-	Query    map[string]string `yaml:"query" json:"query" validate:"required,len=1"`                 // provider → query: {prometheus: 'job:http_errors:ratio5m'}
-	Every    Duration          `yaml:"every" json:"every" validate:"required"`                       // interval between samples
-	Pass     *Expr             `yaml:"pass" json:"pass" validate:"required"`                         // CEL over value, samples, baseline, elapsed
+	Query    map[string]string `yaml:"query" json:"query" validate:"omitnil,len=1"`                  // provider → query: {prometheus: 'job:http_errors:ratio5m'}
+	Every    Duration          `yaml:"every" json:"every"`                                           // interval between samples
+	Pass     *Expr             `yaml:"pass" json:"pass"`                                             // CEL over value, samples, baseline, elapsed
 	Fail     *Expr             `yaml:"fail" json:"fail,omitempty"`                                   // CEL: when a sample fails; default: when it does not pass. A sample that neither passes nor fails is inconclusive
 	Failures int               `yaml:"failures" json:"failures,omitempty" validate:"min=0,max=1000"` // number of failed samples to tolerate; default: 0
 	// Evaluate the metric from the first weight to the end of the deployment, instead of
 	// only in analyze steps.
 	Watch bool `yaml:"watch" json:"watch,omitempty"`
 	// Number of inconclusive samples to tolerate before the analysis is inconclusive;
-	// default: the value of failures.
+	// default: the value of failures, or 2 with compare.
 	Inconclusive *int `yaml:"inconclusive" json:"inconclusive,omitempty" validate:"omitnil,min=0,max=1000"`
+
+	// Instead of pass: test statistically whether the new version has more errors or higher
+	// latency than the old one. Without a query, the router measures both.
+	Compare     string    `yaml:"compare" json:"compare,omitempty" validate:"omitempty,oneof=errors latency"`
+	Total       string    `yaml:"total" json:"total,omitempty"`                                         // to compare errors from Prometheus: the counter of all requests
+	MinRequests int       `yaml:"minRequests" json:"minRequests,omitempty" validate:"omitempty,min=20"` // with compare: the requests that each version needs in every analyze step; default: 300
+	Warmup      *Duration `yaml:"warmup" json:"warmup,omitempty"`                                       // with compare: how long to ignore the start of each analyze step; default for latency: a fifth of the step, at most 2m
 }
 
 // MayBeInconclusive returns the number of inconclusive samples to tolerate.
@@ -56,12 +63,18 @@ func (m *Metric) MayBeInconclusive() int {
 	if m.Inconclusive != nil {
 		return *m.Inconclusive
 	}
+	if m.Compare != "" {
+		return defaultCompareInconclusive
+	}
 	return m.Failures
 }
 
-// DefaultSteps returns the steps of a canary that lists none.
+const defaultStepTime = 5 * time.Minute
+
+// DefaultSteps returns the steps of a canary that lists none. If the canary has a
+// comparison, it analyzes instead of pausing.
 func DefaultSteps() []*Step {
-	pause := Duration(5 * time.Minute)
+	pause := Duration(defaultStepTime)
 	return []*Step{{Weight: 10}, {Pause: pause}, {Weight: 50}, {Pause: pause}, {Weight: 100}}
 }
 
@@ -74,7 +87,13 @@ func (d *Deploy) Expanded() []*Step {
 	case len(steps) == 0 && d.Strategy != "canary":
 		return nil
 	case len(steps) == 0:
-		return DefaultSteps()
+		steps = DefaultSteps()
+		if slices.ContainsFunc(d.Analysis, isComparison) {
+			for _, s := range steps {
+				s.Analyze, s.Pause = s.Pause, 0
+			}
+		}
+		return steps
 	}
 	if !slices.ContainsFunc(steps, func(s *Step) bool { return s.Weight == 100 }) {
 		steps = append(steps, &Step{Weight: 100})
@@ -200,8 +219,11 @@ func (k *docChecker) checkTargetSupport(at string, b *Body, each *ForEach) {
 				return
 			}
 			for i, m := range b.Deploy.Analysis {
-				for _, provider := range sortedKeys(m.Query) {
-					if why, hint := targets.Metric(kind, provider); why != "" {
+				for _, provider := range sortedKeys(m.EffectiveQuery()) {
+					if why, hint := targets.Metric(kind, provider); why != "" && m.Compare != "" {
+						k.errorAtValue(indexPath(at+".analysis", i)+".compare", "target-cannot", "give the metric a prometheus query", "environment %s: %s", place, why)
+						return
+					} else if why != "" {
 						k.errorAtValue(Join(indexPath(at+".analysis", i)+".query", provider), "target-cannot", hint, "environment %s: %s", place, why)
 					}
 				}
@@ -285,6 +307,9 @@ func (k *docChecker) checkSteps(w *Workflow, at string, b *Body) {
 		case step.Analyze != 0 && weight < 0:
 			k.errorAtKey(path+".analyze", "no-weight", "start with a weight step", "analyze cannot come before the first weight")
 		}
+		if step.Analyze != 0 {
+			k.checkComparedWeight(path+".analyze", d, weight)
+		}
 		if a := step.Approval; a != nil {
 			a.check(k, w, path)
 			if a.Environments != nil {
@@ -305,6 +330,9 @@ func (k *docChecker) checkSteps(w *Workflow, at string, b *Body) {
 		}
 		k.errorAtKey(at+".steps", "ends-early", fix, "the steps end at %d%%, so the %s never completes", weight, noun)
 	}
+	if len(d.Steps) == 0 && slices.ContainsFunc(d.Analysis, isComparison) {
+		analyzed = defaultStepTime
+	}
 	k.checkMetrics(at, d, judged, analyzed)
 }
 
@@ -315,6 +343,7 @@ func (k *docChecker) checkMetrics(at string, d *Deploy, needsAnalyzeStep bool, s
 	seen := map[string]bool{}
 	for i, m := range d.Analysis {
 		path := indexPath(at+".analysis", i)
+		k.checkMetricKeys(path, m, shortestAnalysis)
 		if m.Name != "" {
 			if what := CheckField(m.Name); what != "" {
 				k.errorAtValue(path+".name", "bad-name", "", "%s", what)
@@ -339,7 +368,7 @@ func (k *docChecker) checkMetrics(at string, d *Deploy, needsAnalyzeStep bool, s
 // worker fills it in once for each version.
 var queryPlaceholderPattern = regexp.MustCompile(`\$\{\{\s*(.*?)\s*\}\}`)
 
-var deployQueryVariables = []string{"artifact.digest", "artifact.repository", "artifact.commit", "artifact.branch", "artifact.tag", "env.name"}
+var deployQueryVariables = []string{"artifact.digest", "artifact.repository", "artifact.commit", "artifact.branch", "artifact.tag", "deployment.run", "env.name"}
 
 // releaseQueryVariables are the placeholders available in the queries of a flag
 // release.
@@ -367,7 +396,11 @@ func (k *docChecker) checkBodyQueries(at string, b *Body) {
 	}
 	for i, m := range d.Analysis {
 		asked := indexPath(at+"."+b.Kind()+".analysis", i) + ".query"
-		if figure, ok := m.Query["router"]; ok && !slices.Contains(routerMetrics, figure) {
+		k.warnNoisyRatio(indexPath(at+"."+b.Kind()+".analysis", i), m)
+		if m.Total != "" {
+			k.checkQueryPlaceholders(indexPath(at+"."+b.Kind()+".analysis", i)+".total", m.Total, known, true)
+		}
+		if figure, ok := m.Query["router"]; ok && m.Compare == "" && !slices.Contains(routerMetrics, figure) {
 			k.warnAtKey(asked+".router", "unknown-figure", "use one of "+strings.Join(routerMetrics, ", "), "the router has no metric %q, so no sample is taken", figure)
 		}
 		if pattern, ok := m.Query["log"]; ok {
@@ -377,7 +410,7 @@ func (k *docChecker) checkBodyQueries(at string, b *Body) {
 		}
 		for _, provider := range []string{"prometheus", "http"} { // these providers are queried once per version
 			if text, ok := m.Query[provider]; ok {
-				k.checkQueryPlaceholders(Join(asked, provider), text, known, readsBaseline(m.Pass) || readsBaseline(m.Fail))
+				k.checkQueryPlaceholders(Join(asked, provider), text, known, m.Compare != "" || readsBaseline(m.Pass) || readsBaseline(m.Fail))
 			}
 		}
 	}
@@ -387,7 +420,7 @@ func (k *docChecker) checkBodyQueries(at string, b *Body) {
 func (k *docChecker) checkQueryPlaceholders(path, text string, known []string, baseline bool) {
 	apart, users := false, len(known) == len(releaseQueryVariables)
 	for _, place := range queryPlaceholderPattern.FindAllStringSubmatch(text, -1) {
-		apart = apart || strings.HasPrefix(place[1], "artifact.") || place[1] == "flag.variant"
+		apart = apart || strings.HasPrefix(place[1], "artifact.") || place[1] == "deployment.run" || place[1] == "flag.variant"
 		if !slices.Contains(known, place[1]) && !strings.HasPrefix(place[1], "env.config.") {
 			k.warnAtKey(path, "unknown-in-query", "a query can read "+strings.Join(known, ", ")+" and env.config.NAME", "a query cannot read %s, so no sample is taken", place[1])
 		}

@@ -61,6 +61,11 @@ func (k *docChecker) checkRelease(w *Workflow, path string, b *Body, each *ForEa
 	k.checkSteps(w, at, b)
 	k.warnArtifactRules(w, at+".environment", b, each)
 	for i, m := range r.Analysis {
+		if m.Compare != "" && len(m.Query) == 0 {
+			k.errorAtValue(indexPath(at+".analysis", i)+".compare", "same-version", "list metrics with a prometheus query that selects ${{ flag.variant }}",
+				"the router compares versions, but users with and without the flag run the same version")
+			break
+		}
 		for _, provider := range sortedKeys(m.Query) {
 			if provider == "router" || provider == "log" {
 				k.errorAtKey(Join(indexPath(at+".analysis", i)+".query", provider), "same-version", "use prometheus, http or command, and select users by a label for the flag",

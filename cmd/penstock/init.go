@@ -48,7 +48,7 @@ var initFiles = []struct{ name, template string }{
 
 func (a *app) initCommand() *cobra.Command {
 	var from, name, image string
-	var list bool
+	var list, canary bool
 	cmd := &cobra.Command{
 		Use:   "init [DIR]",
 		Short: "Create a workflow for the project in a directory",
@@ -61,6 +61,9 @@ projects can share a server. Existing files are never overwritten.
 
 A project with a Dockerfile is deployed to Docker, on the ports that init prints.
 It needs no registry unless you name one with --image.
+
+--canary deploys to production in steps, and rolls back if the new version has more
+errors or higher latency than the old one. It needs about 20 requests per second.
 
 --from creates a starter workflow instead, with its supporting definitions and
 tests. --list lists the starters.`,
@@ -86,6 +89,8 @@ tests. --list lists the starters.`,
 				return usagef("--name cannot be combined with --from: a starter workflow has its own name")
 			case cmd.Flag("from").Changed && image != "":
 				return usagef("--image cannot be combined with --from: a starter workflow defines its own artifacts")
+			case cmd.Flag("from").Changed && canary:
+				return usagef("--canary cannot be combined with --from: a starter workflow has its own strategy")
 			case cmd.Flag("from").Changed:
 				return a.initFromStarter(from, dir)
 			}
@@ -95,6 +100,9 @@ tests. --list lists the starters.`,
 			}
 			if err := p.detectImage(dir, image); err != nil {
 				return err
+			}
+			if p.Canary = canary; canary && p.Sort == "plain" {
+				return usagef("--canary needs an application to deploy, but none was recognized in %s", dir)
 			}
 			server := a.queryRunningServer(cmd.Context())
 			if server != nil {
@@ -116,6 +124,7 @@ tests. --list lists the starters.`,
 	cmd.Flags().StringVar(&from, "from", "", "create the starter workflow with this `NAME`")
 	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the workflow, and prefix of all other names (default: the name of the folder)")
 	cmd.Flags().StringVar(&image, "image", "", "build and push an image with this `NAME`, such as registry.acme.example/shop, and deploy it to Docker")
+	cmd.Flags().BoolVar(&canary, "canary", false, "deploy to production as a canary with statistical analysis")
 	cmd.Flags().BoolVar(&list, "list", false, "list the starter workflows")
 	_ = cmd.RegisterFlagCompletionFunc("from", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		var names []string

@@ -35,6 +35,7 @@ type project struct {
 	User       string
 	Identity   string
 	Shared     bool // the server already has Roles definitions
+	Canary     bool // production is deployed as a canary
 
 	Image      string // image to build and deploy
 	LocalImage bool   // Image stays in the Docker engine instead of being pushed

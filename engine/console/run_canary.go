@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // canaryMetric holds the samples of one analysis query of a deployment or flag
@@ -22,14 +22,22 @@ type canaryMetric struct {
 	Pass        string // the condition that a sample must meet
 	Users       bool   // compares users with and without a flag, instead of two versions
 	Samples     []metricSample
+
+	// Comparison is the latest result of a statistical comparison, or nil for a rule.
+	// Each of its samples shows the estimate over all samples so far.
+	Comparison *events.Comparison
 }
 
 // metricSample is one measurement of a canaryMetric.
 type metricSample struct {
 	At              time.Time
 	Value, Baseline *float64
-	Verdict         string // verdictPassed, verdictFailed or verdictInconclusive
-	Why             string // why the sample could not be taken or evaluated
+	Low, High       *float64 // the confidence interval of a comparison's Value
+	Verdict         string   // one of the verdict constants
+	Why             string   // why the sample could not be taken or evaluated
+
+	format    func(float64) string // nil for a plain number
+	estimates map[string]any       // of a comparison, by percentile
 }
 
 // Values of metricSample.Verdict.
@@ -37,6 +45,8 @@ const (
 	verdictPassed       = "passed"
 	verdictFailed       = "failed"
 	verdictInconclusive = "inconclusive"
+	verdictWarmup       = "warm-up"
+	verdictUndecided    = "needs more traffic"
 )
 
 // Failed reports whether the sample counts as a failure of the analysis.
@@ -75,6 +85,9 @@ func loadCanaryMetrics(v *userRequest, r *events.RunView) (all []*canaryMetric, 
 			all = appendSamples(all, rec)
 		}
 		if part.Next <= q.After {
+			for _, m := range all {
+				m.selectEstimates()
+			}
 			return all, nil
 		}
 		q.After = part.Next
@@ -113,6 +126,9 @@ func (m *canaryMetric) addSample(r *record.Record, h events.Happening) {
 		result, _ := d.Value.(bool)
 		switch {
 		case !strings.Contains(d.Rule, ".analysis["):
+		case strings.HasSuffix(d.Rule, ".compare"):
+			m.addComparison(metricSample{At: s.At, Verdict: verdictInconclusive, Why: d.Error}, d)
+			return
 		case strings.HasSuffix(d.Rule, ".pass"):
 			m.Pass, pass = d.Source, result
 			m.Users = strings.Contains(d.Rule, ".release.")
@@ -124,13 +140,78 @@ func (m *canaryMetric) addSample(r *record.Record, h events.Happening) {
 		}
 	}
 	switch {
-	case s.Why != "":
+	case s.Why != "" && !fail:
 	case fail, passRuleOnly && !pass: // without a fail rule, a sample that does not pass has failed
 		s.Verdict = verdictFailed
 	case pass:
 		s.Verdict = verdictPassed
 	}
 	m.Samples = append(m.Samples, s)
+}
+
+// addComparison adds the sample on which a comparison made decision d.
+func (m *canaryMetric) addComparison(s metricSample, d record.Decision) {
+	m.Users = strings.Contains(d.Rule, ".release.")
+	if d.Error != "" {
+		m.Samples = append(m.Samples, s)
+		return
+	}
+	count := func(name string) int64 {
+		n, _ := strconv.ParseInt(record.Text(d.Inputs[name]), 10, 64) // the engine records all of them
+		return n
+	}
+	c := &events.Comparison{Metric: m.Name, Flag: m.Users, Total: count("total"), Bad: count("bad"), Percentile: int(count("percentile"))}
+	c.Compare, _ = d.Inputs["compare"].(string)
+	c.Verdict, _ = d.Value.(string)
+	s.estimates, _ = d.Inputs["estimates"].(map[string]any)
+	s.Verdict = cmp.Or(map[string]string{events.ComparisonPassed: verdictPassed, events.ComparisonRegression: verdictFailed}[c.Verdict], verdictUndecided)
+	if d.Inputs["warmup"] == true {
+		s.Verdict = verdictWarmup
+	}
+	m.Comparison, m.Samples = c, append(m.Samples, s)
+	if c.Verdict == events.ComparisonTooFew {
+		c.Verdict = events.ComparisonPassed // describe the counts; the run's status says what is missing
+	}
+}
+
+// selectEstimates gives all samples of a comparison the statistic that explains its
+// latest result.
+func (m *canaryMetric) selectEstimates() {
+	c := m.Comparison
+	if c == nil {
+		return
+	}
+	for i := range m.Samples {
+		s := &m.Samples[i]
+		s.format = m.format()
+		if e, _ := s.estimates[strconv.Itoa(c.Percentile)].([]any); len(e) == 4 {
+			s.Value, s.Baseline, s.Low, s.High = parseFiniteFloat(e[0]), parseFiniteFloat(e[1]), parseFiniteFloat(e[2]), parseFiniteFloat(e[3])
+		}
+		if s.Value != nil && s.Baseline != nil {
+			c.Value, c.Baseline = *s.Value, *s.Baseline
+		}
+	}
+}
+
+// format returns the function that formats the metric's values.
+func (m *canaryMetric) format() func(float64) string {
+	switch {
+	case m.Comparison == nil:
+		return formatMetricValue
+	case m.Comparison.Compare == workflows.CompareLatency:
+		return render.Latency
+	}
+	return render.Rate
+}
+
+func formatMetricValue(v float64) string { return strconv.FormatFloat(v, 'g', 4, 64) }
+
+// Caption returns the metric's latest result.
+func (m *canaryMetric) Caption() string {
+	if c := m.Comparison; c != nil && slices.ContainsFunc(m.Samples, func(s metricSample) bool { return s.Value != nil }) {
+		return render.Comparison(*c)
+	}
+	return m.Name + ": " + m.Last()
 }
 
 func parseFiniteFloat(v any) *float64 {
@@ -149,7 +230,10 @@ func (s metricSample) Text() string {
 	if s.Value == nil {
 		return "no value"
 	}
-	return strconv.FormatFloat(*s.Value, 'g', 4, 64)
+	if s.format != nil {
+		return s.format(*s.Value)
+	}
+	return formatMetricValue(*s.Value)
 }
 
 // Old returns the formatted baseline value, or "" if there is none.
@@ -157,7 +241,7 @@ func (s metricSample) Old() string {
 	if s.Baseline == nil {
 		return ""
 	}
-	return metricSample{Value: s.Baseline}.Text()
+	return metricSample{Value: s.Baseline, format: s.format}.Text()
 }
 
 // Words returns a text alternative to the chart, for screen readers.
@@ -167,57 +251,4 @@ func (m *canaryMetric) Words() string {
 		counts[s.Verdict]++
 	}
 	return fmt.Sprintf("%s: %s, of which %d passed and %d failed; the latest is %s", m.Name, render.Count(len(m.Samples), "sample"), counts[verdictPassed], counts[verdictFailed], m.Last())
-}
-
-// lineChart is the SVG geometry of a metric in a 300 by 54 box.
-type lineChart struct {
-	Line, Old string // SVG paths of the values and the baseline
-	Limit     string
-	Points    []chartPoint
-}
-
-type chartPoint struct {
-	X, Y float64
-	Bad  bool
-}
-
-// thresholdPattern matches a rule that compares a sample's value with a constant.
-var thresholdPattern = regexp.MustCompile(`^\s*value\s*[<>]=?\s*([0-9.]+)\s*$`)
-
-// Chart plots the samples over time. The y-axis starts at 0 unless a value is
-// negative.
-func (m *canaryMetric) Chart() (c lineChart) {
-	low, high := 0.0, 0.0
-	limit := math.NaN()
-	if b := thresholdPattern.FindStringSubmatch(m.Pass); b != nil {
-		limit, _ = strconv.ParseFloat(b[1], 64)
-		high = limit
-	}
-	for _, s := range m.Samples {
-		for _, v := range []*float64{s.Value, s.Baseline} {
-			if v != nil {
-				low, high = min(low, *v), max(high, *v)
-			}
-		}
-	}
-	first := m.Samples[0].At
-	lasted := max(m.Samples[len(m.Samples)-1].At.Sub(first), 1)
-	y := func(v float64) float64 { return 54 - 50*(v-low)/max(high-low, math.SmallestNonzeroFloat32) }
-	next := func(path string, x, y float64) string {
-		return path + string("ML"[min(len(path), 1)]) + fmt.Sprintf("%.1f %.1f", x, y)
-	}
-	if !math.IsNaN(limit) {
-		c.Limit = fmt.Sprintf("M0 %.1fh300", y(limit))
-	}
-	for _, s := range m.Samples {
-		x := 300 * float64(s.At.Sub(first)) / float64(lasted)
-		if s.Baseline != nil {
-			c.Old = next(c.Old, x, y(*s.Baseline))
-		}
-		if s.Value != nil {
-			c.Line = next(c.Line, x, y(*s.Value))
-			c.Points = append(c.Points, chartPoint{x, y(*s.Value), s.Failed()})
-		}
-	}
-	return c
 }

@@ -35,9 +35,17 @@ func (x *step) beginAnalysis(t *Task, d time.Duration) {
 	t.Status = taskAnalyzing
 	t.Roll.Began, t.Roll.Until = x.now, x.now+d.Milliseconds()
 	t.Roll.Metrics = map[string]*Metric{}
+	hasSamples := false
 	for _, m := range x.analysisMetrics(t, false) {
 		t.Roll.Metrics[m.Name] = &Metric{}
-		t.Roll.scheduleSample(m, x.now)
+		if !x.isFirstDeploy(t) || !usesRouterComparison(m) {
+			t.Roll.scheduleSample(m, x.now)
+			hasSamples = true
+		}
+	}
+	if !hasSamples { // there is nothing to wait for
+		t.Roll.Until = x.now
+		x.evaluateAnalysis(t)
 	}
 }
 
@@ -62,13 +70,16 @@ func (r *Roll) scheduleSample(m *workflows.Metric, now int64) {
 	if m.Watch {
 		began, until = r.Watch.Began, math.MaxInt64
 	}
-	every := max(m.Every.D().Milliseconds(), 1)
+	every := max(m.SampleInterval(r.stepLength()).Milliseconds(), 1)
 	at := began + ((now-began)/every+1)*every
 	if at > until {
 		at = 0
 	}
 	r.metricState(m).NextAt = at
 }
+
+// stepLength returns the duration of the current analysis step.
+func (r *Roll) stepLength() time.Duration { return time.Duration(r.Until-r.Began) * time.Millisecond }
 
 // metricState returns the samples collected for a metric.
 func (r *Roll) metricState(m *workflows.Metric) *Metric {
@@ -124,17 +135,23 @@ func (x *step) handleSampleEnd(s *Task, outputs record.Values) {
 		return
 	}
 	seen := t.Roll.metricState(m)
-	if s.Outcome == events.Succeeded {
-		x.recordSample(t, i, outputs)
-	} else {
-		seen.Last, seen.Why = sampleInconclusive, "sampling failed: "+s.Error.Message
-	}
-	if seen.Last == sampleInconclusive {
-		seen.Neither++
-	}
 	now := x.now
 	if t.Roll.Stopped > 0 && !m.Watch { // while the analysis is suspended, use the time at which it stopped
 		now = t.Roll.Stopped
+	}
+	switch {
+	case s.Outcome != events.Succeeded:
+		seen.Last, seen.Why = sampleInconclusive, "sampling failed: "+s.Error.Message
+	case m.Compare != "":
+		x.recordComparison(t, i, outputs, now)
+	default:
+		x.recordSample(t, i, outputs)
+	}
+	if s.Outcome == events.Succeeded {
+		seen.Cursor, _ = outputs["cursor"].(string)
+	}
+	if seen.Last == sampleInconclusive {
+		seen.Neither++
 	}
 	t.Roll.scheduleSample(m, now)
 	if m.Watch {
@@ -165,31 +182,30 @@ func (x *step) recordSample(t *Task, i int, outputs record.Values) {
 	if b, ok := outputs["baseline"].(float64); ok {
 		extra["baseline"], seen.Baseline = b, &b
 	}
-	seen.Last, seen.Why = x.sampleVerdict(t, m, fmt.Sprintf("spec.states.%s.%s.analysis[%d]", t.definitionPath(), t.Kind, i), extra)
+	seen.Last, seen.Why = x.sampleVerdict(m, t.metricPath(i), extra)
 	if seen.Last == sampleFail {
 		seen.Failed++
 	}
 }
 
+// metricPath returns where metric i of a deployment is defined.
+func (t *Task) metricPath(i int) string {
+	return fmt.Sprintf("spec.states.%s.%s.analysis[%d]", t.definitionPath(), t.Kind, i)
+}
+
 // sampleVerdict returns the verdict of a metric's rules on a sample, with a reason
 // if it is inconclusive.
-func (x *step) sampleVerdict(t *Task, m *workflows.Metric, path string, extra map[string]any) (verdict, why string) {
-	pass, err := x.evalWorkflowRule(m.Pass, path+".pass", extra)
-	if err != nil {
-		return sampleInconclusive, err.Error()
+func (x *step) sampleVerdict(m *workflows.Metric, path string, extra map[string]any) (verdict, why string) {
+	pass, passErr := x.evalWorkflowRule(m.Pass, path+".pass", extra)
+	fail, failErr := !pass && passErr == nil, error(nil)
+	if m.Fail != nil {
+		fail, failErr = x.evalWorkflowRule(m.Fail, path+".fail", extra)
 	}
-	if m.Fail == nil {
-		if pass {
-			return samplePass, ""
-		}
+	switch err := cmp.Or(passErr, failErr); {
+	case fail && failErr == nil: // even if pass cannot be evaluated
 		return sampleFail, ""
-	}
-	fail, err := x.evalWorkflowRule(m.Fail, path+".fail", extra)
-	switch {
 	case err != nil:
 		return sampleInconclusive, err.Error()
-	case fail:
-		return sampleFail, ""
 	case pass:
 		return samplePass, ""
 	}
@@ -207,10 +223,10 @@ func (x *step) evaluateAnalysis(t *Task) {
 		seen := t.Roll.Metrics[m.Name]
 		switch {
 		case seen.Failed > m.Failures:
-			failed = append(failed, t.metricText(m, seen))
-		case x.isFirstDeployWithoutData(t, seen):
+			failed = append(failed, x.metricText(t, m, seen))
+		case x.isFirstDeployWithoutData(t, m, seen):
 		case seen.Last != samplePass && seen.Last != sampleFail, seen.Neither > m.MayBeInconclusive():
-			open = append(open, t.metricText(m, seen))
+			open = append(open, x.metricText(t, m, seen))
 		}
 	}
 	switch {
@@ -225,7 +241,7 @@ func (x *step) evaluateAnalysis(t *Task) {
 	default:
 		var passed []string
 		for _, m := range x.analysisMetrics(t, false) {
-			passed = append(passed, t.metricText(m, t.Roll.Metrics[m.Name]))
+			passed = append(passed, x.metricText(t, m, t.Roll.Metrics[m.Name]))
 		}
 		x.emitAnalysisResult(t, events.Succeeded, passed)
 		x.nextRolloutStep(t)
@@ -248,13 +264,18 @@ func (x *step) endAnalysisInconclusive(t *Task, why []string) {
 // deployment that replaces nothing. Such a deployment has no users to measure yet,
 // so it continues. This does not apply to a flag, whose application already has
 // users.
-func (x *step) isFirstDeployWithoutData(t *Task, seen *Metric) bool {
+func (x *step) isFirstDeployWithoutData(t *Task, m *workflows.Metric, seen *Metric) bool {
+	return x.isFirstDeploy(t) && (usesRouterComparison(m) || len(seen.Samples) == 0 && seen.Counts.Total == 0)
+}
+
+// isFirstDeploy reports whether a deployment is known to replace nothing.
+func (x *step) isFirstDeploy(t *Task) bool {
 	e := x.effectOf(t)
-	return len(seen.Samples) == 0 && e != nil && e.hasDeployedStep() && e.Previous == "" && !t.isFlagRelease()
+	return e != nil && e.hasDeployedStep() && e.Previous == "" && !t.isFlagRelease()
 }
 
 func (x *step) emitAnalysisResult(t *Task, outcome string, why []string) {
-	x.emit(events.DeploymentJudged, events.Happening{State: t.Path, Environment: t.Env, Outcome: outcome, Reasons: why})
+	x.emit(events.DeploymentJudged, events.Happening{State: t.Path, Environment: t.Env, Outcome: outcome, Reasons: why, Comparisons: x.comparisons(t)})
 }
 
 // hasPendingSample reports whether a sample of the current analysis is still in
@@ -277,7 +298,10 @@ func (x *step) stopSamples(t *Task) {
 
 // metricText describes the samples of a metric, such as "metric errors failed at 0.07,
 // compared with 0.01 for the old version (3 failed samples; the limit is 2)".
-func (t *Task) metricText(m *workflows.Metric, seen *Metric) string {
+func (x *step) metricText(t *Task, m *workflows.Metric, seen *Metric) string {
+	if m.Compare != "" && seen.Last != sampleInconclusive && seen.Neither <= m.MayBeInconclusive() {
+		return render.Comparison(x.comparison(t, m))
+	}
 	if len(seen.Samples) == 0 && seen.Last == "" {
 		return "metric " + m.Name + " has no samples"
 	}
@@ -304,18 +328,23 @@ func (t *Task) metricText(m *workflows.Metric, seen *Metric) string {
 // sampleInputs returns the inputs of a sample task: the query, the lookback window,
 // and the attributes that distinguish the new version from the previous one.
 func (x *step) sampleInputs(t *Task, m *workflows.Metric) record.Values {
-	with := record.Values{"query": toAnyMap(m.Query), "metric": m.Name, "artifact": t.Artifact, "window": m.Every.D().String()}
+	with := record.Values{"query": toAnyMap(m.EffectiveQuery()), "metric": m.Name, "artifact": t.Artifact, "window": m.SampleInterval(t.Roll.stepLength()).String()}
+	for name, text := range map[string]string{"cursor": t.Roll.metricState(m).Cursor, "compare": m.Compare, "total": m.Total} {
+		if text != "" {
+			with[name] = text
+		}
+	}
 	if t.isFlagRelease() {
 		with["version"], with["baseline"] = x.flagVariantAttrs(t.Env)
 		return with
 	}
-	with["version"] = versionAttrs(t.Artifact, x.sourceOf(t.Artifact))
+	with["version"] = versionAttrs(t.Artifact, x.sourceOf(t.Artifact), x.s.ID)
 	if e := x.effectOf(t); e != nil && e.Previous != "" {
-		var s record.Source
+		var before record.Deployment
 		if e.Before != nil && SameArtifact(e.Before.Artifact, e.Previous) {
-			s = e.Before.Source
+			before = *e.Before
 		}
-		with["baseline"] = versionAttrs(e.Previous, s)
+		with["baseline"] = versionAttrs(e.Previous, before.Source, before.Run)
 	}
 	return with
 }
@@ -335,10 +364,10 @@ func (x *step) flagVariantAttrs(place string) (on, off map[string]any) {
 }
 
 // versionAttrs describes an artifact with the field names that environment rules
-// use.
-func versionAttrs(artifact string, s record.Source) map[string]any {
+// use, and the run that deployed it.
+func versionAttrs(artifact string, s record.Source, run string) map[string]any {
 	v := map[string]any{"digest": events.ArtifactDigest(artifact)}
-	for name, text := range map[string]string{"repository": s.Repository, "commit": s.Commit, "branch": s.Branch, "tag": s.Tag} {
+	for name, text := range map[string]string{"repository": s.Repository, "commit": s.Commit, "branch": s.Branch, "tag": s.Tag, "deployment.run": run} {
 		if text != "" {
 			v[name] = text
 		}

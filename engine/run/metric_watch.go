@@ -60,7 +60,7 @@ func (x *step) evaluateWatch(t *Task) {
 	var failed []string
 	for _, m := range x.analysisMetrics(t, true) {
 		if seen := t.Roll.metricState(m); seen.Failed > m.Failures {
-			failed = append(failed, t.metricText(m, seen))
+			failed = append(failed, x.metricText(t, m, seen))
 		}
 	}
 	if len(failed) == 0 {
@@ -88,8 +88,8 @@ func (x *step) endIfWatchInconclusive(t *Task) bool {
 	}
 	var open []string
 	for _, m := range x.analysisMetrics(t, true) {
-		if seen := t.Roll.metricState(m); seen.Neither > m.MayBeInconclusive() && !x.isFirstDeployWithoutData(t, seen) {
-			open = append(open, t.metricText(m, seen))
+		if seen := t.Roll.metricState(m); seen.Neither > m.MayBeInconclusive() && !x.isFirstDeployWithoutData(t, m, seen) {
+			open = append(open, x.metricText(t, m, seen))
 		}
 	}
 	if len(open) > 0 {
@@ -107,8 +107,8 @@ func (x *step) blockingMetricText(t *Task) string {
 		return ""
 	}
 	for _, m := range x.analysisMetrics(t, true) {
-		if seen := t.Roll.metricState(m); seen.Last != samplePass && seen.Last != sampleFail && !x.isFirstDeployWithoutData(t, seen) {
-			return t.metricText(m, seen)
+		if seen := t.Roll.metricState(m); seen.Last != samplePass && seen.Last != sampleFail && !x.isFirstDeployWithoutData(t, m, seen) {
+			return x.metricText(t, m, seen)
 		}
 	}
 	return ""
@@ -123,7 +123,7 @@ func (x *step) endWatch(t *Task) {
 	x.stopSamples(t)
 	var passed []string
 	for _, m := range x.analysisMetrics(t, true) {
-		passed = append(passed, t.metricText(m, t.Roll.metricState(m)))
+		passed = append(passed, x.metricText(t, m, t.Roll.metricState(m)))
 	}
 	x.emitAnalysisResult(t, events.Succeeded, passed)
 }

@@ -237,7 +237,7 @@ func (x *step) abortOnLockLoss(t *Task) {
 
 // nextRolloutStep moves a rollout to its next step.
 func (x *step) nextRolloutStep(t *Task) {
-	t.Roll = &Roll{Step: t.Roll.Step + 1, Watch: t.Roll.Watch}
+	t.Roll = &Roll{Step: t.Roll.Step + 1, Watch: t.Roll.Watch, Tests: t.Roll.Tests}
 	t.ID, t.Worker, t.Error = "", "", nil
 	t.Lost, t.Asked = "", 0 // the result of any lost attempt is now known
 	x.beginRolloutStep(t)
@@ -315,6 +315,9 @@ func (x *step) endAbortedRollout(t *Task, fault *events.TaskError, impact string
 	if fault == nil {
 		err := *t.Error
 		err.Message += impact
+		if regressions := x.regressionTexts(t); len(regressions) > 0 {
+			err.Message = "rolled back" + x.stepPositionText(t) + ": " + joinWithSemicolons(regressions)
+		}
 		x.endTask(t, t.Roll.Outcome, nil, &err)
 		return
 	}

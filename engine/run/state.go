@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/penstock-cd/penstock/engine/internal/sequential"
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/wire"
@@ -321,6 +322,8 @@ type Roll struct {
 	Verdict string             `json:"verdict,omitempty"` // why the rollout was aborted
 	Outcome string             `json:"o,omitempty"`       // the outcome to end with once the rollback completes
 	Watch   *Watch             `json:"watch,omitempty"`   // samples of the watched metrics; set after the first weight step
+
+	Tests map[string]sequential.Test `json:"tests,omitempty"` // the comparisons by metric, over all steps so far
 }
 
 // Watch holds the samples of the metrics that are evaluated throughout a rollout.
@@ -338,7 +341,12 @@ type Metric struct {
 	Last     string    `json:"last,omitempty"`    // "pass", "fail" or "inconclusive"
 	Why      string    `json:"why,omitempty"`     // why the latest sample was inconclusive
 	NextAt   int64     `json:"next,omitempty"`
-	Asked    int       `json:"asked,omitempty"` // number of samples requested
+	Asked    int       `json:"asked,omitempty"`  // number of samples requested
+	Cursor   string    `json:"cursor,omitempty"` // where the latest sample ended, as its worker reported
+
+	Counts sequential.Counts `json:"counts,omitzero"` // for a comparison: the requests in this step
+	Ms     int64             `json:"ms,omitempty"`    // for a comparison: the time that Counts covers
+	Until  int64             `json:"until,omitempty"` // for a comparison: the milliseconds into the step at which the latest sample ended
 }
 
 // Approval is an approval request and the decisions made on it.
@@ -526,7 +534,7 @@ func (s *State) cloneProgress(c *State) {
 			continue
 		}
 		t.Roll = new(*t.Roll)
-		t.Roll.Metrics = cloneMetrics(t.Roll.Metrics)
+		t.Roll.Metrics, t.Roll.Tests = cloneMetrics(t.Roll.Metrics), cloneMap(t.Roll.Tests)
 		if w := t.Roll.Watch; w != nil {
 			t.Roll.Watch = &Watch{w.Began, cloneMetrics(w.Metrics)}
 		}

@@ -51,12 +51,12 @@ func (x *step) addRolloutNotes(t *Task, r *events.WaitReason) {
 	var metrics []string
 	if t.Status == taskAnalyzing {
 		for _, m := range x.analysisMetrics(t, false) {
-			metrics = append(metrics, t.metricText(m, t.Roll.Metrics[m.Name]))
+			metrics = append(metrics, x.metricText(t, m, t.Roll.Metrics[m.Name]))
 		}
 	}
 	if t.isWatched() {
 		for _, m := range x.analysisMetrics(t, true) {
-			metrics = append(metrics, t.metricText(m, t.Roll.metricState(m)))
+			metrics = append(metrics, x.metricText(t, m, t.Roll.metricState(m)))
 		}
 	}
 	if len(metrics) > 0 {

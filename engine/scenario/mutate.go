@@ -144,6 +144,9 @@ func fieldMutations(v reflect.Value) []fieldMutation {
 			return countMutations("attempts", part.Attempts, 1, func(r *workflows.Retry) *int { return &r.Attempts })[1:]
 		}
 	case *workflows.Metric:
+		if part.Compare != "" {
+			return nil
+		}
 		return countMutations("failures", part.Failures, 0, func(m *workflows.Metric) *int { return &m.Failures })
 	case *workflows.Approval:
 		out := removalMutations("quorum", part.Quorum, func(a *workflows.Approval) *[]*workflows.Seat { return &a.Quorum })

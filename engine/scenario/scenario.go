@@ -36,6 +36,8 @@
 //     false, or an empty list or map for other types. Optional outputs stay unset.
 //     A deployment reports the previously deployed artifact, and a sample's
 //     baseline equals its value. An output set to null is absent.
+//   - A sample for a comparison has total requests (default 1,000) for each version.
+//     Unless it lists counts, value and baseline are the error rates or latencies.
 //   - after is the task's duration. A task that would exceed its timeout times out
 //     at the timeout, as with timesOut.
 //   - With neverStarts, no worker takes the task. With workerLost, a worker takes

@@ -208,6 +208,9 @@ func (w *simulation) buildOutputs(t *taskAttempt) map[string]any {
 	for name, v := range t.answer.Outputs {
 		out[name] = workflows.Normal(v)
 	}
+	if compare, _ := with["compare"].(string); compare != "" && t.task.Kind == "sample" {
+		addDefaultCounts(out, compare)
+	}
 	if _, given := out["baseline"]; !given && t.task.Kind == "sample" {
 		out["baseline"] = out["value"]
 	}

@@ -255,9 +255,9 @@ func (d *differ) diffRollout(a, b *workflows.Deploy) {
 	}
 	key := func(m *workflows.Metric) string { return m.Name }
 	pairByKey(a.Analysis, b.Analysis, key, d.diffMetric,
-		func(m *workflows.Metric) { d.addChange("metric %s added: passes when %s", m.Name, formatValue(m.Pass)) },
+		func(m *workflows.Metric) { d.addChange("metric %s added: passes when %s", m.Name, passCondition(m)) },
 		func(m *workflows.Metric) {
-			d.addWeakening("metric %s removed (passed when %s)", m.Name, formatValue(m.Pass))
+			d.addWeakening("metric %s removed (passed when %s)", m.Name, passCondition(m))
 		})
 }
 
@@ -296,6 +296,11 @@ func isRiskierRollout(a, b []*workflows.Step) bool {
 func (d *differ) diffMetric(a, b *workflows.Metric) {
 	d.withPlace(d.place+", metric "+a.Name, func() {
 		d.diffField("query", describeQuery(a.Query), describeQuery(b.Query), neverWeakens)
+		d.diffField("compare", a.Compare, b.Compare, weakensWhen{removed: true, changed: true})
+		d.diffField("total", a.Total, b.Total, neverWeakens)
+		if a.Compare != "" && b.Compare != "" {
+			d.diffComparison(a, b)
+		}
 		diffQuantity(d, "sample interval", a.Every, b.Every, false, false, false)
 		d.diffField("pass", a.Pass, b.Pass, weakensIfRemoved)
 		d.diffField("fail", a.Fail, b.Fail, weakensIfAdded) // without fail, every sample that does not pass fails
@@ -309,6 +314,28 @@ func (d *differ) diffMetric(a, b *workflows.Metric) {
 			d.recordChange(is > was, "tolerated inconclusive samples changed from %d to %d", was, is)
 		}
 	})
+}
+
+func (d *differ) diffComparison(a, b *workflows.Metric) {
+	if was, is := a.RequiredRequests(), b.RequiredRequests(); was != is {
+		d.recordChange(is < was, "required requests changed from %d to %d", was, is)
+	}
+	describe := func(m *workflows.Metric) string {
+		if m.Warmup == nil {
+			return "the default"
+		}
+		return m.Warmup.String()
+	}
+	if was, is := describe(a), describe(b); was != is {
+		d.recordChange(a.Warmup == nil || b.Warmup == nil || *b.Warmup > *a.Warmup, "warm-up changed from %s to %s", was, is)
+	}
+}
+
+func passCondition(m *workflows.Metric) string {
+	if m.Compare != "" {
+		return "the new version is no worse than the old one in " + m.Compare
+	}
+	return formatValue(m.Pass)
 }
 
 func describeQuery(q map[string]string) string {

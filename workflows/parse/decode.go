@@ -54,6 +54,7 @@ var (
 	dataType            = reflect.TypeFor[workflows.Data]()
 	answersType         = reflect.TypeFor[[]*workflows.TaskAnswer]()
 	quietType           = reflect.TypeFor[[]*workflows.Quiet]()
+	metricsType         = reflect.TypeFor[[]*workflows.Metric]()
 	textUnmarshalerType = reflect.TypeFor[encoding.TextUnmarshaler]()
 	anyType             = reflect.TypeFor[any]()
 )
@@ -306,6 +307,11 @@ func (d *decoder) decodeSequence(at, n *yaml.Node, v reflect.Value, path string)
 		return
 	case n.Kind == yaml.MappingNode && allowsBareElement(v.Type()):
 		items = []*yaml.Node{n}
+	case v.Type() == metricsType && n.Kind == yaml.ScalarNode && n.Value == "auto":
+		items = autoMetrics(at)
+	case v.Type() == metricsType:
+		d.reportWrongType(at, n, path, "a list", "list the metrics, or use auto")
+		return
 	default:
 		d.reportWrongType(at, n, path, "a list", "use [a, b], or one item per line after a dash")
 		return
@@ -322,6 +328,18 @@ func (d *decoder) decodeSequence(at, n *yaml.Node, v reflect.Value, path string)
 		out = reflect.Append(out, elem)
 	}
 	v.Set(out)
+}
+
+// autoMetrics returns the metrics that "analysis: auto" stands for, at its position.
+func autoMetrics(at *yaml.Node) (metrics []*yaml.Node) {
+	for _, name := range []string{workflows.CompareErrors, workflows.CompareLatency} {
+		metric := &yaml.Node{Kind: yaml.MappingNode, Tag: "!!map", Line: at.Line, Column: at.Column}
+		for _, text := range []string{"name", name, "compare", name} {
+			metric.Content = append(metric.Content, &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.SingleQuotedStyle, Value: text, Line: at.Line, Column: at.Column})
+		}
+		metrics = append(metrics, metric)
+	}
+	return metrics
 }
 
 func (d *decoder) decodeMap(at, n *yaml.Node, v reflect.Value, path string) {

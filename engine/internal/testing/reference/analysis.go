@@ -114,8 +114,11 @@ func (w *stateVisit) handleSampleResult(s *job) {
 		scope := map[string]any{"value": s.value}
 		pass, err := w.interp.evalCondition(m.Pass, scope)
 		fail := !pass
-		if m.Fail != nil && err == nil {
-			fail, err = w.interp.evalCondition(m.Fail, scope)
+		if m.Fail != nil {
+			var failErr error
+			if fail, failErr = w.interp.evalCondition(m.Fail, scope); fail || failErr != nil {
+				err = failErr
+			}
 		}
 		switch {
 		case err != nil:

@@ -79,6 +79,8 @@ func (g *generator) typeSchema(t reflect.Type) object {
 	case reflect.TypeFor[[]*workflows.TaskAnswer](), reflect.TypeFor[[]*workflows.Quiet]():
 		one := g.typeSchema(t.Elem())
 		return object{"anyOf": []any{one, object{"type": "array", "items": one}}}
+	case reflect.TypeFor[[]*workflows.Metric]():
+		return object{"anyOf": []any{object{"const": "auto"}, object{"type": "array", "items": g.typeSchema(t.Elem())}}}
 	}
 	if reflect.PointerTo(t).Implements(textType) {
 		return object{"type": []string{"string", "number"}}
@@ -118,6 +120,9 @@ func (g *generator) structSchema(t reflect.Type) object {
 	}
 	if len(required) > 0 && !g.partial {
 		s["required"] = required
+	}
+	if t == reflect.TypeFor[workflows.Metric]() && !g.partial {
+		s["if"], s["else"] = object{"required": []string{"compare"}}, object{"required": []string{"query", "every", "pass"}}
 	}
 	return s
 }
