@@ -201,9 +201,7 @@ func (x *expander) expandRollout(path string, b *Body, as string) {
 	for i, m := range d.Analysis {
 		if m.Compare != "" {
 			x.addComment(indexPath(at+".analysis", i), "rolls back if the new version is statistically worse than the old one")
-			if m.MinRequests == 0 {
-				x.setKeys(indexPath(at+".analysis", i), Pair{"minRequests", m.RequiredRequests(), "default: with fewer requests, the analysis is inconclusive"})
-			}
+			x.addComment(indexPath(at+".analysis", i), fmt.Sprintf("inconclusive with fewer than %d requests to each version", m.RequiredRequests()))
 			continue
 		}
 		if m.Fail == nil {

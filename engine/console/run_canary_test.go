@@ -55,9 +55,22 @@ func TestCanary_ChartsRecordedSamples(t *testing.T) {
 	for _, path := range []string{"/runs/r9/canary", "/environments/shop"} {
 		w := httpGet(h, "marta's", path)
 		assertPageShows(t, w, "errors: 0.004", "value &lt; 0.01", "5 samples, of which 2 passed and 1 failed",
-			`<path class="limit" d="M0 51.5h300"/>`, `<path class="line" d="M0.0 53.8L75.0 4.0L`, `<th scope="col">Old version</th>`, "0.002", "&lt;no&gt; answer")
+			`<path class="limit" d="M44.0 108.7L354.0 108.7"/>`, `<path class="line" d="M44.0 113.5L121.5 8.0L`, `<th scope="col">Old version</th>`, "0.002", "&lt;no&gt; answer")
 		if n := strings.Count(w.Body.String(), "inconclusive"); n != 2 {
 			t.Errorf("%s: %d samples are inconclusive", path, n)
 		}
 	}
+}
+
+func TestCanary_ChartsComparisonWithConfidenceBand(t *testing.T) {
+	t.Parallel()
+	sample := func(v int64, verdict string, total, bad int64, estimate ...any) events.StoredRecord {
+		return sampleRecord(t, v, events.Happening{Outcome: events.Succeeded}, record.Decision{Rule: "spec.states.production.deploy.analysis[0].compare", Value: verdict,
+			Inputs: record.Values{"compare": "errors", "percentile": 0, "total": total, "bad": bad, "estimates": map[string]any{"0": estimate}}})
+	}
+	run := events.RunView{ID: "r9", Title: "faster", Path: []events.Step{{State: "production", Kind: "deploy"}}}
+	h := newTestConsole(fakeWithShopEnvironment(fakeService{events.VerbGet: run, events.VerbRecords: events.Records{Records: []events.StoredRecord{
+		sample(1, events.ComparisonTooFew, 200, 0, 0.0, 0.001, 0.0, 0.03), sample(3, events.ComparisonRegression, 12000, 49, 0.0041, 0.001, 0.003, 0.006)}}}))
+	assertPageShows(t, httpGet(h, "marta's", "/runs/r9/canary"), "0.41% errors against 0.10% for the old version (49 of 12,000 requests)",
+		`<path class="band" d="M44.0 8.0L354.0 8.0L354.0 61.0L44.0 114.0"/>`, "99% confidence band", ">0.60%</text>", "1m</text>", "<td>needs more traffic")
 }

@@ -94,6 +94,17 @@ var exampleWaits = []events.WaitReason{
 	{What: events.WaitWorker, Code: events.WaitCodeUntrustedKey, Kind: "build", Pool: "default", Reason: "ci-1"},
 }
 
+var exampleComparisons = []events.Comparison{
+	{Metric: "errors", Compare: "errors", Verdict: events.ComparisonRegression, Total: 12000, Bad: 49, Value: 49. / 12000, Baseline: 0.001},
+	{Metric: "latency", Compare: "latency", Verdict: events.ComparisonRegression, Total: 960, Percentile: 50, Value: 1.52, Baseline: 0.0042},
+	{Metric: "checkouts", Compare: "errors", Verdict: events.ComparisonSuspicious, Flag: true, Total: 400, Bad: 48, Value: 0.12, Baseline: 0.07},
+	{Metric: "errors", Compare: "errors", Verdict: events.ComparisonPassed, Total: 1234567},
+	{Metric: "errors", Compare: "errors", Verdict: events.ComparisonTooFew, Needed: 180, NeededMs: 900_000},
+	{Metric: "errors", Compare: "errors", Verdict: events.ComparisonTooFew, Bad: 500, Needed: 300},
+	{Metric: "latency", Compare: "latency", Verdict: events.ComparisonTooFew, Flag: true, BaselineNeeded: 1},
+	{Metric: "errors", Compare: "errors", Verdict: events.ComparisonNoBaseline},
+}
+
 var exampleEnds = []struct {
 	outcome string
 	reason  events.EndReason
@@ -216,6 +227,11 @@ func TestMessages(t *testing.T) {
 		line(e.outcome+"/"+e.reason.Cause, End(e.outcome, e.reason))
 	}
 	line("kept lock", KeptLock(events.KeptLock{Environment: "production", Reason: "ship timed out, so the deployed version is unknown"}))
+
+	b.WriteString("\n# Canary comparisons\n")
+	for _, c := range exampleComparisons {
+		line(c.Verdict, Comparison(c))
+	}
 
 	b.WriteString("\n# Events\n")
 	for _, eventType := range events.Types() {

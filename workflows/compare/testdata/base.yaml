@@ -74,6 +74,7 @@ spec:
         steps: [{weight: 5}, {analyze: 10m}, {weight: 50}, {pause: 5m}, {weight: 100}]
         analysis:
           - {name: errors, query: {prometheus: ratio}, every: 30s, pass: value < 0.01, fail: value > 0.05, failures: 2}
+          - {name: latency, compare: latency}
       events: [{event: com.acme.alert, when: event.data.page, to: rollback}]
       transitions:
         - {when: outcome == "succeeded", to: rollout}

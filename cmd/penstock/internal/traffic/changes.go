@@ -29,6 +29,10 @@ type Result struct {
 	Took             time.Duration
 }
 
+// drainLimit replaces the default drain time. On an overloaded machine, a WebSocket
+// conversation can outlast the default, and is then cut off by design.
+const drainLimit = deploy.Span(time.Minute)
+
 // environment deploys to a Target directly. Its fencing token increases with each
 // deployment.
 type environment struct {
@@ -40,6 +44,7 @@ func (e *environment) deploy(ctx context.Context, r deploy.Request) (url string,
 	e.grant++
 	r.Attempt, r.Run, r.Environment = fmt.Sprintf("change-%d", e.grant), "bench", "bench"
 	r.Fence, r.Target = events.Fence{Grant: e.grant, Version: 1}, e.Settings
+	r.With.Drain = drainLimit
 	result := e.Driver.Deploy(ctx, r, e.Artifacts, discardReporter{})
 	if result.Outcome != events.Succeeded {
 		return "", fmt.Errorf("%s deployment: %s: %s", r.Strategy, result.Outcome, result.Error.Message)

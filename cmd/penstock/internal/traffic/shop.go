@@ -64,8 +64,8 @@ func newAppHandler(version string) http.Handler {
 	return mux
 }
 
-// Serve runs the test application. On SIGTERM, it finishes open requests and
-// returns.
+// Serve runs the test application. On SIGTERM, it returns without waiting for open
+// requests, so any that the router did not drain fail.
 func Serve(version string) error {
 	server := &http.Server{Addr: os.Getenv("HOST") + ":" + os.Getenv("PORT"), Handler: newAppHandler(version)}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
