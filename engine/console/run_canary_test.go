@@ -72,5 +72,5 @@ func TestCanary_ChartsComparisonWithConfidenceBand(t *testing.T) {
 	h := newTestConsole(fakeWithShopEnvironment(fakeService{events.VerbGet: run, events.VerbRecords: events.Records{Records: []events.StoredRecord{
 		sample(1, events.ComparisonTooFew, 200, 0, 0.0, 0.001, 0.0, 0.03), sample(3, events.ComparisonRegression, 12000, 49, 0.0041, 0.001, 0.003, 0.006)}}}))
 	assertPageShows(t, httpGet(h, "marta's", "/runs/r9/canary"), "0.41% errors against 0.10% for the old version (49 of 12,000 requests)",
-		`<path class="band" d="M44.0 8.0L354.0 8.0L354.0 61.0L44.0 114.0"/>`, "99% confidence band", ">0.60%</text>", "1m</text>", "<td>needs more traffic")
+		">0.60%</text>", "1m</text>", `<path class="band" d="M44.0 8.0L354.0 8.0L354.0 61.0L44.0 114.0"/>`, "99% confidence band", "<td>needs more traffic")
 }
