@@ -27,6 +27,8 @@ func (h *handler) compare(ctx context.Context, provider string, q *sampleRequest
 	switch provider {
 	case "router":
 		c, cursor, err = h.routerCounts(ctx, q)
+	case "prometheus":
+		c, cursor, err = h.prometheusCounts(ctx, q)
 	default:
 		err = kind.Fail(codeInput, "the %s provider cannot count events for compare; use router or prometheus, or a threshold rule", provider)
 	}

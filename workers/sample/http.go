@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -22,7 +24,20 @@ import (
 const maxResponseSize = 4 << 20
 
 // newClient returns a client that blocks cloud metadata addresses.
-func newClient() *http.Client { return address.NewClient(checkAddress) }
+func newClient() *http.Client {
+	client := address.NewClient(checkAddress)
+	client.CheckRedirect = func(req *http.Request, via []*http.Request) error {
+		if len(via) >= 10 {
+			return errors.New("stopped after 10 redirects")
+		}
+		// Any configured header may be a credential for the first server.
+		if first := via[0].URL; req.URL.Host != first.Host || first.Scheme == "https" && req.URL.Scheme != "https" {
+			req.Header = http.Header{"Accept": req.Header["Accept"]}
+		}
+		return nil
+	}
+	return client
+}
 
 func checkAddress(ip netip.Addr) error {
 	if address.Metadata(ip) {
@@ -33,26 +48,24 @@ func checkAddress(ip netip.Addr) error {
 
 // get sends a GET request and reads the response. Errors name only the host,
 // because the full URL may contain a password.
-func (h *handler) get(ctx context.Context, u *url.URL, token string) (status int, body []byte, err error) {
+func (h *handler) get(ctx context.Context, u *url.URL, header http.Header, limit int) (status int, body []byte, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
 		return 0, nil, kind.Fail(codeInput, "%s: %v", u.Host, err)
 	}
 	req.Header.Set("Accept", "application/json")
-	if token != "" {
-		req.Header.Set("Authorization", "Bearer "+token)
-	}
+	maps.Copy(req.Header, header)
 	res, err := h.client.Do(req)
 	if err != nil {
 		return 0, nil, unreachableError(u, err)
 	}
 	defer res.Body.Close()
-	body, err = io.ReadAll(io.LimitReader(res.Body, maxResponseSize+1))
+	body, err = io.ReadAll(io.LimitReader(res.Body, int64(limit)+1))
 	if err != nil {
 		return 0, nil, unreachableError(u, err)
 	}
-	if len(body) > maxResponseSize {
-		return 0, nil, kind.Fail(codeBadAnswer, "the response from %s exceeds %d MiB", u.Host, maxResponseSize>>20)
+	if len(body) > limit {
+		return 0, nil, kind.Fail(codeBadAnswer, "the response from %s exceeds %d MiB", u.Host, limit>>20)
 	}
 	return res.StatusCode, body, nil
 }
@@ -92,7 +105,8 @@ func (h *handler) http(ctx context.Context, q *sampleRequest) (measurement, erro
 		}
 		pointer := u.Fragment
 		u.Fragment, u.RawFragment = "", ""
-		status, body, err := h.get(ctx, u, "")
+		q.note("query: %s", redactURL(*u))
+		status, body, err := h.get(ctx, u, nil, maxResponseSize)
 		if err == nil {
 			err = statusError(u, status, "for a URL that requires authentication, use the command provider")
 		}
@@ -109,6 +123,15 @@ func (h *handler) http(ctx context.Context, q *sampleRequest) (measurement, erro
 		}
 		return v, nil
 	})
+}
+
+var secretParameter = regexp.MustCompile(`(?i)((?:^|&)[^=&]*(?:key|token|secret|pass|pwd|auth|sig|credential)[^=&]*=)[^&]*`)
+
+// redactURL returns a URL without its login, and without the values of parameters that
+// are named like credentials.
+func redactURL(u url.URL) string {
+	u.User, u.RawQuery = nil, secretParameter.ReplaceAllString(u.RawQuery, "${1}REDACTED")
+	return u.String()
 }
 
 // escapeURL escapes a value for use in a URL's path or query.

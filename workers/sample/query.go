@@ -2,6 +2,7 @@ package sample
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -9,12 +10,16 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/internal/kind"
 )
 
 // placeholderPattern matches a placeholder for a version or environment value
 // in a query, such as ${{ artifact.commit }}.
 var placeholderPattern = regexp.MustCompile(`\$\{\{\s*(.*?)\s*\}\}`)
+
+// versionPlaceholder matches the placeholders with which a query selects one version.
+var versionPlaceholder = regexp.MustCompile(`\$\{\{\s*artifact\.(commit|digest|tag)\s*\}\}`)
 
 // keyRun is the version attribute with the ID of the run that deployed the version.
 const keyRun = "deployment.run"
@@ -26,18 +31,25 @@ func (q *sampleRequest) perVersion(ctx context.Context, escape func(string) stri
 	if err != nil {
 		return a, err
 	}
-	if a.value, err = runQuery(ctx, text); err != nil || len(q.Baseline) == 0 {
+	before, noBaseline := q.expand(q.Baseline, escape)
+	hasBaseline := len(q.Baseline) > 0
+	if hasBaseline && noBaseline == nil && before == text && versionPlaceholder.MatchString(q.text) {
+		return a, q.sameQueryError("the query")
+	}
+	if a.value, err = runQuery(ctx, text); err != nil || !hasBaseline {
 		return a, err
 	}
-	before, err := q.expand(q.Baseline, escape)
-	if err != nil {
-		q.note("no baseline: %v", err)
+	if noBaseline != nil {
+		q.note("no baseline: %v", noBaseline)
 		return a, nil
 	}
 	if before == text {
 		return a, nil
 	}
 	baseline, err := runQuery(ctx, before)
+	if e, ok := errors.AsType[*events.TaskError](err); ok && e.Code == codePartial {
+		return a, err
+	}
 	if err == nil {
 		err = checkFinite(baseline)
 	}
@@ -49,8 +61,30 @@ func (q *sampleRequest) perVersion(ctx context.Context, escape func(string) stri
 	return a, nil
 }
 
+// sameQueryError returns the error for a query that cannot tell the versions apart.
+func (q *sampleRequest) sameQueryError(query string) error {
+	if q.isFlagRelease() {
+		return kind.Fail(codeInput, `%s is the same for both variants; label the metric with the variant, and add variant="${{ flag.variant }}"`, query)
+	}
+	return kind.Fail(codeInput, `%s is the same for the new and the old version; label the metric with the deploying run ($PENSTOCK_RUN), and add run="${{ deployment.run }}"`, query)
+}
+
+func (q *sampleRequest) isFlagRelease() bool { return q.Version["flag.variant"] != nil }
+
+// messageOf returns an error's message without its code.
+func messageOf(err error) string {
+	if e, ok := errors.AsType[*events.TaskError](err); ok {
+		return e.Message
+	}
+	return err.Error()
+}
+
 // expand replaces the query's placeholders with one version's values.
 func (q *sampleRequest) expand(version map[string]any, escape func(string) string) (string, error) {
+	return q.expandText(q.text, version, escape)
+}
+
+func (q *sampleRequest) expandText(template string, version map[string]any, escape func(string) string) (string, error) {
 	known := map[string]string{}
 	if env := q.job.Environment; env != nil {
 		known["env.name"] = env.Name
@@ -65,7 +99,7 @@ func (q *sampleRequest) expand(version map[string]any, escape func(string) strin
 		known[name] = formatValue(v)
 	}
 	var problem error
-	text := placeholderPattern.ReplaceAllStringFunc(q.text, func(placeholder string) string {
+	text := placeholderPattern.ReplaceAllStringFunc(template, func(placeholder string) string {
 		name := placeholderPattern.FindStringSubmatch(placeholder)[1]
 		value, ok := known[name]
 		if !ok && problem == nil {

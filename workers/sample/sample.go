@@ -43,11 +43,12 @@ import (
 
 // Error codes for samples that could not be taken.
 const (
-	codeInput       = "bad_input"   // the query is invalid
-	codeNoData      = "no_data"     // there is nothing to measure
-	codeNoAnswer    = "no_answer"   // the data source did not respond successfully
-	codeBadAnswer   = "bad_answer"  // the response is not a number
-	codeUnavailable = "unavailable" // this worker cannot run the query
+	codeInput       = "bad_input"        // the query is invalid
+	codeNoData      = "no_data"          // there is nothing to measure
+	codeNoAnswer    = "no_answer"        // the data source did not respond successfully
+	codeBadAnswer   = "bad_answer"       // the response is not a number
+	codePartial     = "partial_response" // the data source left out some of its data
+	codeUnavailable = "unavailable"      // this worker cannot run the query
 )
 
 // Options configures the handler. The zero value is ready to use.

@@ -127,12 +127,15 @@ func TestMetadataOfCloudsIsNeverRead(t *testing.T) {
 func TestPrometheus_Responses(t *testing.T) {
 	answers := map[string]string{
 		"one":                    `{"status":"success","data":{"resultType":"vector","result":[{"metric":{},"value":[1,"0.5"]}]}}`,
-		"scalar":                 `{"status":"success","warnings":["slow"],"data":{"resultType":"scalar","result":[1,"2"]}}`,
+		"scalar":                 `{"status":"success","warnings":["PromQL info: metric might not be a counter"],"data":{"resultType":"scalar","result":[1,"2"]}}`,
 		"empty":                  `{"status":"success","data":{"resultType":"vector","result":[]}}`,
 		"two":                    `{"status":"success","data":{"resultType":"vector","result":[{"metric":{"code":"500"},"value":[1,"1"]},{"metric":{"code":"502"},"value":[1,"1"]}]}}`,
 		"nan":                    `{"status":"success","data":{"resultType":"vector","result":[{"metric":{},"value":[1,"NaN"]}]}}`,
 		"inf":                    `{"status":"success","data":{"resultType":"vector","result":[{"metric":{},"value":[1,"+Inf"]}]}}`,
 		"matrix":                 `{"status":"success","data":{"resultType":"matrix","result":[]}}`,
+		"warned":                 `{"status":"success","warnings":["store eu-1 is down"],"data":{"resultType":"scalar","result":[1,"0"]}}`,
+		"partial":                `{"status":"success","isPartial":true,"data":{"resultType":"scalar","result":[1,"0"]}}`,
+		`up{tenant="12345678"}`:  `{"status":"success","data":{"resultType":"scalar","result":[1,"8"]}}`,
 		"login":                  `<html>log in</html>`,
 		`up{commit="new1"}`:      `{"status":"success","data":{"resultType":"scalar","result":[1,"3"]}}`,
 		`up{commit="old1"}`:      `{"status":"success","data":{"resultType":"scalar","result":[1,"4"]}}`,
@@ -142,12 +145,12 @@ func TestPrometheus_Responses(t *testing.T) {
 		`half{commit="old1"}`:    `{"status":"success","data":{"resultType":"vector","result":[]}}`,
 	}
 	url := serve(t, func(r *http.Request) string {
-		if r.URL.Path != "/prom/api/v1/query" {
+		if r.URL.Path != "/prom/api/v1/query" || r.FormValue("extra_label") != "team=shop" || r.FormValue("partial_response") != "false" {
 			return ""
 		}
 		return answers[r.FormValue("query")]
 	})
-	config := map[string]any{"prometheus": url + "/prom", "region": "eu"}
+	config := map[string]any{"prometheus": url + "/prom?extra_label=team%3Dshop", "region": "eu", "tenant": 12345678.0}
 	for _, c := range []struct {
 		query    string
 		value    float64
@@ -161,6 +164,9 @@ func TestPrometheus_Responses(t *testing.T) {
 		{"nan", 0, nil, "nothing to count"},
 		{"inf", math.MaxFloat64, nil, ""},
 		{"matrix", 0, nil, "rate(…)"},
+		{"warned", 0, nil, "may be partial: store eu-1 is down"},
+		{"partial", 0, nil, "partial response"},
+		{`up{tenant="${{ env.config.tenant }}"}`, 8, nil, ""},
 		{"login", 0, nil, "is not from Prometheus"},
 		{`up{commit="${{ artifact.commit }}"}`, 3, 4.0, ""},
 		{`up{tag="${{ artifact.tag }}"}`, 5, nil, ""},

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/penstock-cd/penstock/events/render"
@@ -66,10 +67,22 @@ func Parse(image string) (Reference, error) {
 	if err == nil {
 		r.Repository, err = name.NewRepository(r.Name)
 	}
+	if err == nil && isInsecure(r.Repository.RegistryStr()) {
+		r.Repository, err = name.NewRepository(r.Name, name.Insecure)
+	}
 	if err != nil {
 		return r, fail(CodeBadImage, false, "invalid image name %q; use a name like registry.acme.example/shop:1.4", image)
 	}
 	return r, nil
+}
+
+// insecureVariable lists the registries that may be reached over plain HTTP.
+const insecureVariable = "PENSTOCK_INSECURE_REGISTRIES"
+
+func isInsecure(host string) bool {
+	return slices.ContainsFunc(strings.Split(os.Getenv(insecureVariable), ","), func(listed string) bool {
+		return strings.EqualFold(strings.TrimSpace(listed), host)
+	})
 }
 
 // certsDir is Docker's certificate directory, which has one subdirectory per
@@ -124,6 +137,8 @@ func Failed(r Reference, err error) error {
 	case errors.As(err, &untrusted):
 		return fail(CodeUntrusted, false, "this worker does not trust the certificate of %s (%v); add its CA certificate to %s",
 			host, untrusted.Err, filepath.Join(certsDir, host, "ca.crt"))
+	case errors.Is(err, http.ErrSchemeMismatch) && r.Repository.Scheme() == "https":
+		return fail(CodeUntrusted, false, "%s uses plain HTTP; to allow that, add it to %s for the worker", host, insecureVariable)
 	case errors.As(err, &apiErr):
 		return fail(CodeAway, true, "%s is temporarily unable to serve %s: %s", host, image, errorSummary(apiErr))
 	}

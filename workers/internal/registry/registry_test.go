@@ -72,3 +72,26 @@ func TestFind_CustomCA(t *testing.T) {
 		t.Errorf("with it: %s", got)
 	}
 }
+
+func TestFind_InsecureRegistry(t *testing.T) {
+	s := httptest.NewUnstartedServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
+	s.Listener.Close()
+	var err error
+	if s.Listener, err = net.Listen("tcp", "127.0.0.2:0"); err != nil { // see TestFind_CustomCA
+		t.Fatal(err)
+	}
+	s.Start()
+	defer s.Close()
+	host := s.Listener.Addr().String()
+	for listed, want := range map[string]string{"": CodeUntrusted, "127.0.0.2": CodeUntrusted, "other.example, " + host: CodeNoImage} {
+		t.Setenv(insecureVariable, listed)
+		image, err := Parse(host + "/shop:1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = Find(t.Context(), image)
+		if got, ok := errors.AsType[*events.TaskError](err); !ok || got.Code != want {
+			t.Errorf("with %q: got %v, want %s", listed, err, want)
+		}
+	}
+}

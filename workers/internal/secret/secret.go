@@ -113,7 +113,7 @@ func resolve(ctx context.Context, reference, rest string, read func(context.Cont
 
 // reservedVariables matches the variables that hold the worker's own
 // credentials.
-var reservedVariables = regexp.MustCompile(`(?i)^(NATS|VAULT|BAO)_|^PROMETHEUS_TOKEN$|^PENSTOCK_(CREDENTIAL|TOKEN|[A-Z_]*PASSWORD)$`)
+var reservedVariables = regexp.MustCompile(`(?i)^(NATS|VAULT|BAO)_|^PROMETHEUS_(TOKEN|PASSWORD|HEADERS)$|^PENSTOCK_(CREDENTIAL|TOKEN|[A-Z_]*PASSWORD)$`)
 
 func fromVariable(_ context.Context, name string) (string, error) {
 	if reservedVariables.MatchString(name) {
