@@ -36,11 +36,12 @@ func (s *composeStack) RunOnce(ctx context.Context, r deploy.Request, from worke
 	if err == nil {
 		known, err = c.isClaimed(ctx)
 	}
+	if err == nil && !known && r.Once.Lost { // a later run may have removed the attempt's records
+		_, _, err = c.listRunRecords(ctx)
+	}
 	switch {
-	case err != nil && r.Once.Lost:
-		return driver.ExitUnknown("target_unavailable", err.Error())
 	case err != nil:
-		return driver.Untouched(ctx, err)
+		return driver.OnceRejected(ctx, r, err)
 	case known || r.Once.Lost:
 		return c.resume(ctx)
 	}

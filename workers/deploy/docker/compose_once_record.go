@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workers/deploy"
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 	"github.com/penstock-cd/penstock/workers/internal/blank"
 )
@@ -94,20 +95,25 @@ func resultFromLabels(labels map[string]string) (result events.Result) {
 	return result
 }
 
-// removeEarlierRuns removes the containers and records of earlier grants, except the
-// records of the latest one, which keep older attempts out. It fails if a later grant
-// has a record.
-func (c stackRun) removeEarlierRuns(ctx context.Context) error {
-	volumes, err := c.engine.VolumeList(ctx, client.VolumeListOptions{Filters: c.roleFilter(roleRun)})
-	if err != nil {
-		return err
-	}
-	var latest int64
+// listRunRecords returns the environment's claims and results, and their latest grant.
+// It fails if that is later than the request's.
+func (c stackRun) listRunRecords(ctx context.Context) (volumes client.VolumeListResult, latest int64, err error) {
+	volumes, err = c.engine.VolumeList(ctx, client.VolumeListOptions{Filters: c.roleFilter(roleRun)})
 	for _, v := range volumes.Items {
 		latest = max(latest, recordFromLabels(v.Labels).fence.Grant)
 	}
 	if latest > c.request.Fence.Grant {
-		return driver.Stale(c.request)
+		err = &deploy.Failure{Code: "stale_fence", Message: "another run has taken the environment's lock"}
+	}
+	return volumes, latest, err
+}
+
+// removeEarlierRuns removes the containers and records of earlier grants, except the
+// records of the latest one, which keep older attempts out.
+func (c stackRun) removeEarlierRuns(ctx context.Context) error {
+	volumes, latest, err := c.listRunRecords(ctx)
+	if err != nil {
+		return err
 	}
 	for _, v := range volumes.Items {
 		record := recordFromLabels(v.Labels)

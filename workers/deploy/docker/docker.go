@@ -72,7 +72,7 @@ func (d *Driver) Settle(ctx context.Context, r deploy.Request, to deploy.Reporte
 func (d *Driver) RunOnce(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
 	c, err := parseConfig(r)
 	if err != nil {
-		return driver.Untouched(ctx, err)
+		return driver.OnceRejected(ctx, r, err)
 	}
 	f := d.newHostGroup(r.Environment, c, false)
 	defer f.close()

@@ -8,6 +8,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/deploy"
+	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
 // RunOnce implements deploy.Runner.
@@ -19,7 +20,7 @@ func (d *Driver) RunOnce(ctx context.Context, r deploy.Request, from workers.Art
 func (d *Remote) RunOnce(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
 	at, err := d.Site(r)
 	if err != nil {
-		return markUndone(workers.Fail("invalid_target", err.Error(), false))
+		return driver.OnceRejected(ctx, r, &deploy.Failure{Code: "invalid_target", Message: err.Error()})
 	}
 	return runOnceAt(ctx, remoteSite{at}, r, from, to)
 }
@@ -27,7 +28,7 @@ func (d *Remote) RunOnce(ctx context.Context, r deploy.Request, from workers.Art
 // runOnceAt runs the application once on the supervisor of a site.
 func runOnceAt(ctx context.Context, at site, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
 	if _, _, err := parseRequest(r); err != nil {
-		return markUndone(workers.Fail("invalid_target", err.Error(), false))
+		return driver.OnceRejected(ctx, r, &deploy.Failure{Code: "invalid_target", Message: err.Error()})
 	}
 	v := &taskSession{site: at, request: r, to: to, artifacts: from, sent: r.Once.Lost}
 	responded := false

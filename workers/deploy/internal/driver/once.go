@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"context"
 	"fmt"
 	"sync"
 	"unicode/utf8"
@@ -21,6 +22,15 @@ func NothingLive(environment string) error {
 func ExitUnknown(code, why string) events.Result {
 	return events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: code,
 		Message: why + ", so it is unknown whether the application finished; check its effects before you run it again"}}
+}
+
+// OnceRejected returns the result of a request that this worker cannot handle. If the
+// attempt's worker was lost, the application may still have run.
+func OnceRejected(ctx context.Context, r deploy.Request, err error) events.Result {
+	if r.Once.Lost {
+		return ExitUnknown("target_unavailable", err.Error())
+	}
+	return Untouched(ctx, err)
 }
 
 // maxOnceOutput is how much output of a single execution is reported. A supervisor
