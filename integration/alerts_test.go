@@ -187,16 +187,21 @@ type prometheus struct {
 }
 
 func startPrometheus(t *testing.T, rules, target string) *prometheus {
+	return startPrometheusWith(t, freeAddress(t), fmt.Sprintf(`global: {scrape_interval: 200ms, evaluation_interval: 200ms}
+rule_files: [%q]
+scrape_configs: [{job_name: penstock, static_configs: [{targets: [%q]}]}]
+`, rules, target))
+}
+
+// startPrometheusWith starts a server on address with the text of a configuration file.
+func startPrometheusWith(t *testing.T, address, text string) *prometheus {
 	program, err := exec.LookPath("prometheus")
 	if err != nil {
 		skipMissingDependency(t, "prometheus", err.Error())
 	}
-	dir, address := t.TempDir(), freeAddress(t)
+	dir := t.TempDir()
 	config := filepath.Join(dir, "prometheus.yml")
-	requireNoError(t, os.WriteFile(config, fmt.Appendf(nil, `global: {scrape_interval: 200ms, evaluation_interval: 200ms}
-rule_files: [%q]
-scrape_configs: [{job_name: penstock, static_configs: [{targets: [%q]}]}]
-`, rules, target), 0o600))
+	requireNoError(t, os.WriteFile(config, []byte(text), 0o600))
 	ctx, stop := context.WithCancel(context.Background())
 	cmd := exec.CommandContext(ctx, program, "--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+address)
 	log := &tailBuffer{}

@@ -133,6 +133,24 @@ func (h *rolesServer) deployAll(ctx context.Context) {
 	go func() { over <- w.Run(ctx) }()
 	h.t.Cleanup(func() { stop(); <-over })
 	go conn.Answer(ctx, events.TopicDeployed, func([]byte) []byte { return []byte("{}") })
+	go conn.Answer(ctx, events.TopicInstances, func(request []byte) []byte {
+		var q events.ListInstances
+		var list events.Environments
+		if json.Unmarshal(request, &q) != nil {
+			return nil
+		}
+		if _, err := h.admin.Request(ctx, events.VerbEnvironments, nil, &list); err != nil {
+			return nil
+		}
+		var instances []events.InstanceAddress
+		for _, e := range list.Environments {
+			if e.Name == q.Environment {
+				instances = append(instances, events.InstanceAddress{Address: "127.0.0.1:20417", Artifact: e.Artifact, Run: e.Run})
+			}
+		}
+		p, _ := json.Marshal(instances)
+		return p
+	})
 	for _, name := range slices.Sorted(maps.Keys(testWorkflows)) {
 		digest, _, err := conn.Artifacts().Put(ctx, name, strings.NewReader("artifact of "+name))
 		if err != nil {

@@ -126,6 +126,7 @@ var readRequests = []apiRequest{
 	{"artifact.marks", `{}`, "GET /v1/marks", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
 	{"environment.history", `{"environment":"ENVIRONMENT"}`, "GET /v1/environments/ENVIRONMENT/history", "", "environment", "", "", enforcedWithOwner(hasAnyPermission)},
 	{"environment.output", `{"environment":"ENVIRONMENT"}`, "GET /v1/environments/ENVIRONMENT/output", "", "environment", "", "", forDeployingWorkflow(canReadRun)},
+	{"environment.instances", `{"environment":"ENVIRONMENT"}`, "GET /v1/instances?environment=ENVIRONMENT", "", "environment", "", "127.0.0.1:20417", forDeployingWorkflow(canReadRun)},
 	{"flag.list", `{}`, "GET /v1/flags", "", "environment", "", "ENVIRONMENT", enforcedWithOwner(hasAnyPermission)},
 	{"flag.eval", `{"flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/eval", `{"environment":"ENVIRONMENT"}`, "environment", "", "", enforcedWithOwner(hasAnyPermission)},
 	{"measures.read", `{}`, "GET /v1/measures", "", "", "", "", enforcedWithOwner(hasAnyPermission)},

@@ -214,6 +214,7 @@ func (a *app) runWorker(ctx context.Context, o workerOptions, kinds map[string]w
 	if to := o.deployTargets; to != nil {
 		options.Targets, options.TargetKinds = to.runningTargets, slices.Sorted(maps.Keys(to.byName()))
 		go a.serveApplicationLogs(ctx, conn, to)
+		go a.serveInstances(ctx, conn, to)
 		options.Greeted = func(info events.ServerInfo) {
 			if err := to.setServerInfo(info); err != nil {
 				log.Error("cannot take over existing deployments on this host", "error", err)

@@ -191,6 +191,10 @@ func (x *step) sourceOf(artifact string) record.Source {
 	return s
 }
 
+// SourceOf returns the source that the run attributes to an artifact in the queries of
+// its metrics.
+func (s *State) SourceOf(artifact string) record.Source { return (&step{s: s}).sourceOf(artifact) }
+
 // SameRepository reports whether two URLs refer to the same repository. It ignores a
 // trailing / or .git, a file:// prefix, and the access protocol.
 func SameRepository(a, b string) bool {

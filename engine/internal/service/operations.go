@@ -329,6 +329,13 @@ var Operations = []Operation{
 			About:    "Returns the latest output of the application in an environment, or the output after a cursor. It comes from the worker on the application's host.",
 			Answered: object{"chunks": []any{object{"instance": "g1-1", "text": "listening on port 20417\n"}}, "next": "{}"}},
 	}},
+	{Verb: events.VerbEnvInstances, contract: handledBy((*Service).listScrapeTargets), Reads: true, HTTP: []Route{
+		{ID: "list-instances", Path: "GET /v1/instances", Summary: "List instances for Prometheus",
+			About:  "Lists the running instances of the local and docker targets in the format of Prometheus HTTP service discovery. Instances of runs that the caller may not read are omitted.",
+			Errors: []int{404},
+			Answered: []any{object{"targets": []string{"127.0.0.1:20417"}, "labels": object{"environment": "production", "host": "web-1", "digest": exampleDigest,
+				"commit": "1f2e3d4c5b6a79880123456789abcdef01234567", "run": exampleID}}}},
+	}},
 	{Verb: events.VerbEnvStop, contract: handledBy((*Service).stopEnvironment), HTTP: []Route{
 		{ID: "stop-environment", Path: "POST /v1/environments/{environment}/stop", Summary: "Stop what is deployed",
 			About:    "Starts a run that stops what is deployed in an environment, subject to the environment's rules, windows and lock.",

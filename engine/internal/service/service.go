@@ -119,6 +119,7 @@ type Service struct {
 	commitHistoryCache cache[[2]string, *events.CommitHistory] // keyed by run ID and commit
 	eventSourceCache   cache[string, events.RunSource]         // keyed by event ID
 	staleFlags         staleFlagCache
+	instances          instanceCache
 }
 
 // New returns a Service.

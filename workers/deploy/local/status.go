@@ -50,7 +50,8 @@ type Beside struct {
 type GroupStatus struct {
 	Group     deploy.Group     `json:"group"`
 	Artifact  string           `json:"artifact"`
-	Weight    int              `json:"weight"` // share of the traffic, relative to the other groups
+	Run       string           `json:"run,omitempty"` // ID of the run that deployed it
+	Weight    int              `json:"weight"`        // share of the traffic, relative to the other groups
 	InFlight  int              `json:"inFlight"`
 	Instances []InstanceStatus `json:"instances"`
 }
@@ -98,7 +99,7 @@ func (s *supervisor) status() State {
 }
 
 func (g *group) status() GroupStatus {
-	out := GroupStatus{Group: g.id, Artifact: g.release.Artifact, Weight: g.s.router.weight(g.id)}
+	out := GroupStatus{Group: g.id, Artifact: g.release.Artifact, Run: g.release.Run, Weight: g.s.router.weight(g.id)}
 	out.InFlight, _ = g.s.router.inFlight(g.id)
 	for _, part := range g.withWorkers() {
 		out.Instances = append(out.Instances, part.instanceStatuses()...)
