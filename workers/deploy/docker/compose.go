@@ -51,7 +51,7 @@ func (s *dockerHost) connect(ctx context.Context) error {
 }
 
 // Deploy implements deploy.Driver.
-func (s *composeStack) Deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) events.Result {
+func (s *composeStack) Deploy(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) (result events.Result) {
 	began := time.Now()
 	if why, hint := targets.Strategy("docker", map[string]any{"compose": s.config.Compose.mainFile()}, r.Strategy); r.Undo == "" && why != "" {
 		return driver.Untouched(ctx, &deploy.Failure{Code: "invalid_strategy", Message: fmt.Sprintf("environment %q: %s; %s", r.Environment, why, hint)})
@@ -70,6 +70,7 @@ func (s *composeStack) Deploy(ctx context.Context, r deploy.Request, from worker
 		return s.Settle(ctx, r, to)
 	}
 	c := &stackDeployment{composeStack: s, request: r, artifacts: from, reporter: to}
+	defer func() { s.restoreLiveFiles(ctx, r, result, to) }()
 	wasStopped := len(marks) > 0 && marks[len(marks)-1].operation == operationRemove
 	if err := c.prepare(ctx, wasStopped); err != nil {
 		return driver.Untouched(ctx, err)
@@ -79,7 +80,7 @@ func (s *composeStack) Deploy(ctx context.Context, r deploy.Request, from worker
 	} else if err != nil {
 		return driver.Untouched(ctx, err)
 	}
-	result := c.execute(ctx)
+	result = c.execute(ctx)
 	if result.Outcome != events.Succeeded {
 		return result
 	}
@@ -126,10 +127,11 @@ func (s *composeStack) effectiveSettings(r deploy.Request) deploy.Settings {
 }
 
 // Settle implements deploy.Driver. It inspects the containers without changing them.
-func (s *composeStack) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter) events.Result {
+func (s *composeStack) Settle(ctx context.Context, r deploy.Request, to deploy.Reporter) (result events.Result) {
 	if err := s.connect(ctx); err != nil {
 		return driver.Unknown(ctx, "target_unavailable", err.Error())
 	}
+	defer func() { s.restoreLiveFiles(ctx, r, result, to) }()
 	marks, err := s.listAttempts(ctx)
 	if err != nil {
 		return driver.Unknown(ctx, "target_unavailable", err.Error())

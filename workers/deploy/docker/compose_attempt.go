@@ -37,6 +37,8 @@ type servicePlan struct {
 	// Inherited means that the stack had containers but no release before the attempt.
 	Inherited bool                      `json:"inherited,omitempty"`
 	Adopts    map[string]adoptedService `json:"adopts,omitempty"`
+	// Commits has the commit of the stack's files, followed by those that it replaced.
+	Commits []deployedCommit `json:"commits,omitempty"`
 }
 
 // The operations of an attempt.

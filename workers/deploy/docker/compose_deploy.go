@@ -40,8 +40,10 @@ type stackDeployment struct {
 	kept              serviceSet // the services whose artifacts are in Request.Keep, as they were before the deployment
 	artifacts         workers.Artifacts
 	reporter          deploy.Reporter
-	composeCommand    []string // docker compose, or docker-compose
-	files             []string // the Compose files, in order
+	composeCommand    []string         // docker compose, or docker-compose
+	files             []string         // the Compose files, in order
+	commits           []deployedCommit // see servicePlan.Commits
+	commitFiles       manifest         // the checked-out files; nil without a commit
 	model             composeModel
 	leaders           map[string]string           // see findLeaders
 	before            []container.InspectResponse // the containers of the stack's services before the attempt
@@ -55,7 +57,13 @@ func (c *stackDeployment) prepare(ctx context.Context, wasStopped bool) (err err
 			err = c.checkTargetUnchanged(ctx)
 		}
 		if err == nil {
+			err = c.selectCommit(ctx)
+		}
+		if err == nil {
 			err = c.loadModel(ctx)
+		}
+		if err == nil {
+			err = c.checkMountsAreLocal()
 		}
 		if err == nil {
 			err = c.checkServicesExist(requested.withoutArtifacts(c.request.Keep))
@@ -169,6 +177,9 @@ func (c *stackDeployment) restoreInheritedStack(ctx context.Context, done events
 // restorePrevious restores the services that ran before the attempt.
 func (c *stackDeployment) restorePrevious(ctx context.Context) error {
 	if len(c.previous)+len(c.kept) > 0 || c.record.plan.Inherited {
+		if err := c.restorePreviousCommit(ctx); err != nil {
+			return err
+		}
 		labels := c.previous.newestLabels()
 		return c.reconcile(ctx, c.previous, cmp.Or(recordFromLabels(labels).artifact, c.request.Artifact), labels[labelRun], true)
 	}
@@ -347,12 +358,18 @@ func (c *stackDeployment) composeUp(ctx context.Context, request deploy.Request,
 		return nil
 	}
 	overrides := map[string]any{}
-	for service, leader := range c.leaders {
+	for service := range c.model.Services {
+		leader, labels := c.leaders[service], map[string]string{}
 		s, ok := want[leader]
+		maps.Copy(labels, s.labels)
+		delete(labels, labelFiles)
+		if digest := c.mountedFilesDigest(service); digest != "" {
+			labels[labelFiles] = digest
+			overrides[service] = map[string]any{"labels": labels}
+		}
 		if !ok {
 			continue
 		}
-		labels := maps.Clone(s.labels)
 		if service != leader {
 			labels[labelRole], labels[labelLeader] = roleFollower, leader
 			if c.model.isJob(service) {

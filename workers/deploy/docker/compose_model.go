@@ -25,6 +25,8 @@ type composeModel struct {
 	Name     string // the project name that Compose would choose
 	Services map[string]serviceModel
 	Volumes  map[string]volumeModel
+	Configs  map[string]struct{ File string }
+	Secrets  map[string]struct{ File string }
 }
 
 type serviceModel struct {
@@ -32,6 +34,8 @@ type serviceModel struct {
 	Build     any
 	Profiles  []string
 	Volumes   []any
+	Configs   []any
+	Secrets   []any
 	DependsOn map[string]struct{ Condition string } `yaml:"depends_on"`
 	Scale     *int
 	Deploy    struct{ Replicas *int }

@@ -92,15 +92,18 @@ func newStackFixture(t *testing.T) *stackFixture {
 	return f
 }
 
-// write writes a file. APP expands to the settings of a service with the image v1,
-// OTHER to those with the image v2, and DATA to the key of a volume.
-func (f *stackFixture) write(name, text string) {
+// write writes a file with its placeholders expanded.
+func (f *stackFixture) write(name, text string) { writeFile(f.T, f.expand(text), f.dir, name) }
+
+// expand replaces APP with the settings of a service with the image v1, OTHER with
+// those for the image v2, and DATA with the key of a volume.
+func (f *stackFixture) expand(text string) string {
 	service := func(artifact string) string {
 		image, _, _ := strings.Cut(artifact, "@")
 		return "image: " + image + ", network_mode: none, stop_grace_period: 1s, environment: {PORT: '8080'}"
 	}
-	writeFile(f.T, strings.NewReplacer("APP", service(f.v1), "OTHER", service(f.v2), "DATA", dataVolume(f.driver),
-		"OWNED", fmt.Sprintf("labels: {%s: %s}", labelInstallation, f.driver.engine.Info().Installation)).Replace(text), f.dir, name)
+	return strings.NewReplacer("APP", service(f.v1), "OTHER", service(f.v2), "DATA", dataVolume(f.driver),
+		"OWNED", fmt.Sprintf("labels: {%s: %s}", labelInstallation, f.driver.engine.Info().Installation)).Replace(text)
 }
 
 const webAndDatabase = `

@@ -123,7 +123,7 @@ func (c config) requestedServices(r deploy.Request) (serviceSet, error) {
 // started, because the task may lack their secrets.
 func (c *stackDeployment) planServices(ctx context.Context) error {
 	r := c.request
-	c.record = attemptRecord{attempt: r.Attempt, fence: r.Fence, operation: operationDeploy, artifact: r.Artifact, previous: c.previous.newestLabels()[labelArtifact], plan: servicePlan{Before: map[string]string{}}}
+	c.record = attemptRecord{attempt: r.Attempt, fence: r.Fence, operation: operationDeploy, artifact: r.Artifact, previous: c.previous.newestLabels()[labelArtifact], plan: servicePlan{Before: map[string]string{}, Commits: c.commits}}
 	p := &c.record.plan
 	for service, s := range c.previous {
 		p.Before[service] = s.containerID
@@ -162,7 +162,8 @@ func (c *stackDeployment) planServices(ctx context.Context) error {
 		was, want := c.previous[service], requested[service]
 		return driver.Same(was.artifact, want.artifact) && was.artifactName == want.artifactName
 	})
-	if restart || r.Undo == "" && len(p.Replaces) == 0 {
+	changesCommit := len(c.commits) > 0 && !slices.Equal(c.commits, liveCommits(c.previous))
+	if restart || (r.Undo == "" || changesCommit) && len(p.Replaces) == 0 {
 		p.Replaces = all
 	}
 	for _, service := range slices.Sorted(maps.Keys(c.leaders)) {

@@ -26,6 +26,7 @@ type config struct {
 	Project    string            `json:"project,omitempty"`    // the Compose project name
 	Service    string            `json:"service,omitempty"`
 	Services   map[string]string `json:"services,omitempty"` // the service of each named artifact
+	commitSource
 	containerOptions
 	deploy.Settings
 }
@@ -61,6 +62,11 @@ func parseConfig(r deploy.Request) (config, error) {
 	if c.CPUs < 0 || c.StopTimeout < 0 {
 		errs = append(errs, errors.New("cpus and stopTimeout must not be negative"))
 	}
+	if c.commitSource != (commitSource{}) {
+		if err := c.resolveCommitSource(r.With); err != nil {
+			return c, driver.Invalid(r, "docker", err)
+		}
+	}
 	if c.Compose.paths != nil || c.Project != "" || c.Service != "" || len(c.Services) > 0 {
 		errs = append(errs, c.validateCompose(r.With))
 	}
@@ -89,6 +95,9 @@ func (c config) validateCompose(with deploy.Settings) error {
 		return errors.New("services: each artifact needs its own service")
 	}
 	c.Settings, c.Services = c.Settings.Over(with), nil
+	if c.Repository != "" {
+		c.commitSource, c.Env = commitSource{}, nil
+	}
 	c.Host, c.Compose, c.Project, c.Service, c.HealthTimeout, c.Bake = "", composeSetting{}, "", "", 0, 0
 	if others := slices.Sorted(maps.Keys(toJSONMap(c))); len(others) > 0 {
 		return fmt.Errorf("%s: not supported with compose; configure containers in the Compose file", strings.Join(others, ", "))
