@@ -329,7 +329,7 @@ func (s *dockerHost) createSupervisor(ctx context.Context, name string, want sup
 	if err != nil {
 		return "", err
 	}
-	made, err := s.engine.ContainerCreate(ctx, client.ContainerCreateOptions{Name: name,
+	made, err := createNamedContainer(ctx, s.engine, client.ContainerCreateOptions{Name: name,
 		Config: &container.Config{
 			Image: want.Image, Labels: labels, User: "0:0", StopSignal: "SIGKILL", ExposedPorts: network.PortSet{exposed: {}},
 			Cmd: []string{"supervise", "docker", "--installation", s.installation, "--environment", s.environment},

@@ -97,7 +97,7 @@ func pruneSupervisorImages(ctx context.Context, c *client.Client, tag string) er
 	}
 	for _, image := range list.Items {
 		for _, t := range image.RepoTags {
-			if t != tag {
+			if short := shortTag(t); short != tag && strings.HasPrefix(short, supervisorImage+":") {
 				c.ImageRemove(ctx, t, client.ImageRemoveOptions{PruneChildren: true}) // ignore the error for an image that is still in use
 			}
 		}

@@ -168,7 +168,7 @@ func (h *containerRuntime) createContainer(ctx context.Context, r deploy.Release
 func (h *containerRuntime) createNumbered(ctx context.Context, o client.ContainerCreateOptions) (client.ContainerCreateResult, error) {
 	for n := 1; ; n++ {
 		o.Name = fmt.Sprintf("%s-%d", h.resourceName(), n)
-		if made, err := h.engine.ContainerCreate(ctx, o); !cerrdefs.IsConflict(err) || n == 1000 {
+		if made, err := createNamedContainer(ctx, h.engine, o); !cerrdefs.IsConflict(err) || n == 1000 {
 			return made, err
 		}
 	}

@@ -1,6 +1,7 @@
 package docker
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -134,7 +135,8 @@ func (s envScope) pruneImages(ctx context.Context, c *client.Client, inUse []str
 	var others []taggedImage
 	for _, item := range list.Items {
 		for _, tag := range item.RepoTags {
-			if !strings.HasPrefix(tag, s.retentionRepository()+":") || slices.ContainsFunc(inUse, func(a string) bool { return a != "" && tag == s.retentionTag(a) }) {
+			short := shortTag(tag)
+			if !strings.HasPrefix(short, s.retentionRepository()+":") || slices.ContainsFunc(inUse, func(a string) bool { return a != "" && short == s.retentionTag(a) }) {
 				continue
 			}
 			if found, err := c.ImageInspect(ctx, tag); err == nil {
@@ -142,7 +144,9 @@ func (s envScope) pruneImages(ctx context.Context, c *client.Client, inUse []str
 			}
 		}
 	}
-	slices.SortFunc(others, func(a, b taggedImage) int { return b.Metadata.LastTagTime.Compare(a.Metadata.LastTagTime) })
+	slices.SortFunc(others, func(a, b taggedImage) int { // Podman does not record when an image was tagged
+		return cmp.Or(b.Metadata.LastTagTime.Compare(a.Metadata.LastTagTime), strings.Compare(b.Created, a.Created))
+	})
 	var errs []error
 	for _, o := range others[min(keep, len(others)):] {
 		_, err := c.ImageRemove(ctx, o.tag, client.ImageRemoveOptions{PruneChildren: true})
