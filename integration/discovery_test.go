@@ -67,7 +67,7 @@ spec:
         steps: [{weight: 50}, {pause: 1h}, {weight: 100}]
         analysis:
           - name: version
-            query: {prometheus: 'max(shop_version{environment="${{ env.name }}",digest="${{ artifact.digest }}",commit="${{ artifact.commit }}"})'}
+            query: {prometheus: 'max(shop_version{environment="${{ env.name }}",digest="${{ artifact.digest }}",commit="${{ artifact.commit }}",run="${{ deployment.run }}"})'}
             every: 1s
             pass: value != baseline + 1.0
             inconclusive: 1000
