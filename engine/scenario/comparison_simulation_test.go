@@ -45,6 +45,7 @@ type trafficModel struct {
 	latencyFactor        float64
 	sharedErrorRate      float64 // added to both versions
 	retries              int     // failing requests of one client, routed by weight
+	pauseChance          float64 // that an instance, which has 10% of the traffic, stalls for a second
 }
 
 // routerBounds are the bounds of the router's latency buckets.
@@ -94,6 +95,14 @@ func (m trafficModel) draw(r *rand.Rand, weight int, bounds []any) (errors, late
 	errors = &workflows.TaskAnswer{Outputs: map[string]any{"total": total + retries, "bad": bad + retries, "baselineTotal": all - total + oldRetries, "baselineBad": oldBad + oldRetries}}
 	latency = &workflows.TaskAnswer{Outputs: map[string]any{"bounds": bounds,
 		"buckets": drawLatency(r, bounds, total-bad, m.median*m.latencyFactor, m.sigma), "baselineBuckets": drawLatency(r, bounds, all-total-oldBad, m.median, m.sigma)}}
+	for instance := range 10 {
+		if r.Float64() < m.pauseChance {
+			buckets := latency.Outputs[map[bool]string{true: "buckets", false: "baselineBuckets"}[instance*10 < weight]].([]any)
+			for i, n := range drawLatency(r, bounds, int64(m.perSecond/10), m.median+0.5, m.sigma) {
+				buckets[i] = buckets[i].(int64) + n.(int64)
+			}
+		}
+	}
 	return errors, latency
 }
 
@@ -125,6 +134,8 @@ func TestComparison_ErrorRates(t *testing.T) {
 		{name: "identical, steps of 5%, 25% and 50%", perSecond: 200, errorRate: .001, weights: []int{5, 25, 50}, rollback: [2]float64{0, 1}, promote: [2]float64{97, 100}},
 		{name: "identical, but starts 5 times slower, with a half-life of 30 s", perSecond: 200, errorRate: .001, rollback: [2]float64{0, 1}, promote: [2]float64{97, 100},
 			vary: func(sample int, m *trafficModel) { m.latencyFactor = 1 + 4*math.Pow(0.5, float64(sample)+0.5) }},
+		{name: "identical, each of 10 instances stalls for 1 s every 2 minutes", perSecond: 2000, errorRate: .001, rollback: [2]float64{0, 1}, promote: [2]float64{96, 100},
+			vary: func(_ int, m *trafficModel) { m.pauseChance = 0.25 }},
 		{name: "identical, a client retries 100 times every 2 minutes", perSecond: 20, errorRate: .005, rollback: [2]float64{0, 1}, promote: [2]float64{95, 100},
 			vary: func(sample int, m *trafficModel) {
 				if sample%4 == 1 {
@@ -143,7 +154,7 @@ func TestComparison_ErrorRates(t *testing.T) {
 			}},
 		{name: "50% higher latency", perSecond: 20, errorRate: .005, rollback: [2]float64{95, 100}, promote: [2]float64{0, 5},
 			vary: func(_ int, m *trafficModel) { m.latencyFactor = 1.5 }},
-		{name: "50% higher latency, σ = 1", perSecond: 20, errorRate: .005, rollback: [2]float64{30, 100}, promote: [2]float64{0, 60},
+		{name: "50% higher latency, σ = 1", perSecond: 20, errorRate: .005, rollback: [2]float64{20, 100}, promote: [2]float64{0, 60},
 			vary: func(_ int, m *trafficModel) { m.latencyFactor, m.sigma = 1.5, 1 }},
 		{name: "50% higher latency, default Prometheus buckets", perSecond: 20, errorRate: .005, coarse: true, rollback: [2]float64{95, 100}, promote: [2]float64{0, 5},
 			vary: func(_ int, m *trafficModel) { m.latencyFactor = 1.5 }},

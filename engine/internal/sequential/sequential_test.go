@@ -27,7 +27,7 @@ func TestResultsAreIdenticalOnEveryPlatform(t *testing.T) {
 			}
 		}
 	}
-	if got, want := fmt.Sprintf("%x", digest.Sum(nil)[:8]), "2655245ee6b17011"; got != want {
+	if got, want := fmt.Sprintf("%x", digest.Sum(nil)[:8]), "ab92eb805d81365d"; got != want {
 		t.Errorf("digest %s, want %s; if the method changed on purpose, increase run.CoreVersion", got, want)
 	}
 }
@@ -45,7 +45,7 @@ func TestEvidence_ExpectedValueForIdenticalVersions(t *testing.T) {
 		const events = 12
 		share, mean, ways := float64(total)/1000, 0.0, 1.0
 		for bad := range int64(events + 1) {
-			e := evidence{}.update(Counts{total, bad, 1000 - total, events - bad}, errorFactors)
+			e := evidence{}.update(Counts{total, bad, 1000 - total, events - bad}, errorFactors, maxEvidence)
 			mean += ways * math.Pow(share, float64(bad)) * math.Pow(1-share, float64(events-bad)) * e.value()
 			ways *= float64(events-bad) / float64(bad+1)
 		}
@@ -71,6 +71,12 @@ func TestAddLatency_Findings(t *testing.T) {
 		"beyond the last bound":               {[]int64{0, 0, 0, 0, 0, 0, 0, 0, 0, 50}, []int64{0, 0, 0, 0, 450, 0, 0, 0, 0, 0}, Regression, 50},
 	} {
 		test := must(Test{}.AddLatency(Histogram{bounds, c.newer, c.older}))
+		if got := test.Finding(2); got != min(c.want, Suspicious) {
+			t.Errorf("%s: finding %d after one sample", name, got)
+		}
+		for range 7 {
+			test = must(test.AddLatency(Histogram{bounds, c.newer, c.older}))
+		}
 		if got := test.Finding(2); got != c.want || Headline(test.Estimates(), got).Percentile != c.percentile {
 			t.Errorf("%s: finding %d, headline %+v", name, got, Headline(test.Estimates(), got))
 		}

@@ -13,6 +13,7 @@ type Test struct {
 	Counts   Counts     `json:"counts,omitzero"`    // of all samples
 	Latency  Histogram  `json:"latency,omitzero"`   // of all samples
 	Broken   bool       `json:"broken,omitempty"`   // see isBroken
+	Samples  int        `json:"samples,omitempty"`  // of latency, with requests to both versions
 }
 
 // The factors by which the new version's rate of bad events may be higher. Leaving out
@@ -22,6 +23,12 @@ var (
 	errorFactors   = []float64{1.5, 2, 3, 5, 10, 50}
 	latencyFactors = []float64{1.25, 1.6, 2.5, 5, 20}
 )
+
+// latencyLimits is how much one sample can multiply the evidence at each threshold of
+// slowCounts. A pause of one instance, as for garbage collection, delays many requests
+// at once. It must not count as that many independent observations, least of all in
+// the tail.
+var latencyLimits = []float64{30, 10, 3, 3}
 
 // maxCount is the largest count in a sample. It keeps sums from overflowing.
 const maxCount = 1 << 46
@@ -44,7 +51,7 @@ func (t Test) AddErrors(c Counts) (Test, error) {
 		return t, errors.New("it has more errors than requests; check that total includes the errors")
 	}
 	t.Evidence = withLength(t.Evidence, 1)
-	t.Evidence[0] = t.Evidence[0].update(c, errorFactors)
+	t.Evidence[0] = t.Evidence[0].update(c, errorFactors, maxEvidence)
 	t.Counts = t.Counts.Add(c)
 	t.Broken = t.Broken || isBroken(c) || isBroken(t.Counts)
 	return t, nil
@@ -65,7 +72,10 @@ func (t Test) AddLatency(h Histogram) (Test, error) {
 	slow := h.slowCounts()
 	t.Evidence = withLength(t.Evidence, len(slow))
 	for i, c := range slow {
-		t.Evidence[i] = t.Evidence[i].update(c, latencyFactors)
+		t.Evidence[i] = t.Evidence[i].update(c, latencyFactors, latencyLimits[i])
+	}
+	if c := h.Counts(); c.Total > 0 && c.OldTotal > 0 {
+		t.Samples++
 	}
 	t.Counts = t.Counts.Add(h.Counts())
 	t.Latency = t.Latency.merge(h)
@@ -89,14 +99,15 @@ const falseAlarmOdds = 100
 // Finding evaluates the evidence. tests is the number of tests in the deployment, which
 // share its false alarm rate.
 func (t Test) Finding(tests int) Finding {
-	sum := 0.0
+	sum, alwaysSlow := 0.0, false
 	for _, e := range t.Evidence {
 		sum += e.value()
+		alwaysSlow = alwaysSlow || t.Samples > 0 && e.Capped == t.Samples // so only the number of samples limits the evidence
 	}
 	switch value, threshold := sum/float64(max(len(t.Evidence), 1)), float64(falseAlarmOdds*tests); {
 	case t.Broken || value >= threshold:
 		return Regression
-	case value >= threshold/10:
+	case value >= threshold/10 || alwaysSlow:
 		return Suspicious
 	}
 	return NoRegression

@@ -56,7 +56,7 @@ func (s *walkthrough) approveFirstCommit(ctx context.Context) {
 		run = s.promptForDecision(ctx, run)
 	}
 	s.approveAs(ctx, run, "marta", "li")
-	s.narrator.printStep("production has no traffic yet, so the canary's samples are expected to find no requests", "")
+	s.narrator.printStep("production has no old version yet, so there is nothing to compare the canary with", "")
 	for _, step := range s.awaitFinalState(ctx, run, "released").Path {
 		if step.State == "production" {
 			s.productionURL, _ = step.Outputs["url"].(string)
@@ -243,7 +243,7 @@ func (s *walkthrough) rollBackSlowCanary(ctx context.Context) {
 	}
 	canaryRequests := asFloat(undone[0].Outputs["requests"])
 	seen := s.client.snapshot()
-	s.verifyClaim(canaryRequests > 0 && seen.versions["v5"] > 0, "the router's metrics triggered a rollback after %.0f requests", canaryRequests)
+	s.verifyClaim(canaryRequests > 0 && seen.versions["v5"] > 0, "a statistical comparison with the old version rolled it back after %.0f requests", canaryRequests)
 	s.verifyNoFailedRequests(seen, "the client briefly saw slow responses, but no errors: %d requests, %d failed", seen.sent, seen.failed)
 }
 

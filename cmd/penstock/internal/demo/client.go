@@ -29,8 +29,8 @@ type requestCounts struct {
 }
 
 const (
-	requestInterval   = 8 * time.Millisecond // between requests on one connection
-	clientConnections = 2
+	requestInterval   = 100 * time.Millisecond // between requests on one connection
+	clientConnections = 24                     // enough that slow responses do not stop the traffic
 )
 
 // startLoadClient starts sending requests to url.

@@ -21,10 +21,10 @@ func describeEvent(h decodedEvent) (what, command string, ok bool) {
 		if h.Outcome == events.Superseded {
 			command = "penstock why " + h.Run
 		}
-		if h.Kind == "notify" && h.Error == nil {
+		if (h.Kind == "notify" || h.Kind == "sample") && h.Error == nil {
 			return "", "", false
 		}
-	case events.GateEvaluated, events.ApprovalDecided:
+	case events.GateEvaluated, events.ApprovalDecided, events.DeploymentJudged:
 		command = "penstock audit show " + h.Run
 	case events.ApprovalRequested, events.ApprovalRefused:
 		command = "penstock why " + h.Run
@@ -55,8 +55,6 @@ func describeTaskResult(h decodedEvent) string {
 		return fmt.Sprintf("%v critical, %v high", out["critical"], out["high"])
 	case "deploy":
 		return fmt.Sprintf("%s is healthy at %v", shortDigest(out["artifact"]), out["url"])
-	case "sample":
-		return fmt.Sprintf("p95 response time is %.3fs", asFloat(out["value"]))
 	}
 	return ""
 }

@@ -36,15 +36,22 @@ func newLoadGenerator(url string, versions ...string) *loadGenerator {
 		newConnClient:   &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
 }
 
+// maxInFlight is about three times the requests that are normally open. It slows the load
+// down on a machine that cannot keep up, where a growing backlog would time out
+// requests regardless of any deployment.
+const maxInFlight = 64
+
 // run sends requests until ctx is canceled, then waits for the outstanding
 // responses.
 func (u *loadGenerator) run(ctx context.Context, perSecond int) {
-	began := time.Now()
+	began, slots := time.Now(), make(chan struct{}, maxInFlight)
 	for n := 0; ctx.Err() == nil; n++ {
 		if ahead := time.Duration(n)*time.Second/time.Duration(perSecond) - time.Since(began); ahead > 0 {
 			time.Sleep(ahead) // keep the request rate constant
 		}
+		slots <- struct{}{}
 		u.inFlight.Go(func() {
+			defer func() { <-slots }()
 			if err := u.sendRequest(n); err != nil {
 				u.failed.Add(1)
 				u.mu.Lock()

@@ -65,9 +65,10 @@ spec:
         environment: production
         strategy: canary
         artifact: '${{ build.digest }}'
-        steps: [{weight: 50}, {analyze: 3s}, {weight: 100}]
-        analysis:                             # p95 response time, in seconds
-          - {name: time, query: {router: p95}, every: 1s, pass: value < 0.5, inconclusive: 2}
+        steps: [{weight: 50}, {analyze: 6s}, {weight: 100}]
+        analysis:                             # like analysis: auto, for a short step
+          - {name: errors, compare: errors, minRequests: 20}
+          - {name: latency, compare: latency, minRequests: 20}
       timeout: 1m
       next: released
       onFail: rolledBack                      # the canary is already rolled back by then
