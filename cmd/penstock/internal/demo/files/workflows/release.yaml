@@ -68,7 +68,7 @@ spec:
         steps: [{weight: 50}, {analyze: 6s}, {weight: 100}]
         analysis:                             # like analysis: auto, for a short step
           - {name: errors, compare: errors, minRequests: 20}
-          - {name: latency, compare: latency, minRequests: 20}
+          - {name: latency, compare: latency, minRequests: 20, warmup: 0s}
       timeout: 1m
       next: released
       onFail: rolledBack                      # the canary is already rolled back by then
