@@ -879,6 +879,8 @@ type TargetInfo struct {
 	// Artifacts has the named artifacts that run in the environment, encoded as a URL
 	// query: web=…&worker=….
 	Artifacts string `json:"artifacts,omitempty"`
+	// SupervisorOutdated means that the environment's supervisor is older than the worker.
+	SupervisorOutdated bool `json:"supervisorOutdated,omitempty"`
 }
 
 // WorkerInfo is a live worker.
@@ -915,6 +917,9 @@ type EnvironmentView struct {
 	// Drift describes how the running application differs from what was deployed. It is
 	// set once the difference has lasted a minute.
 	Drift string `json:"drift,omitempty"`
+	// SupervisorOutdated means that the environment's supervisor is older than the worker.
+	// The next deployment or restart replaces it.
+	SupervisorOutdated bool `json:"supervisorOutdated,omitempty"`
 
 	Open    bool       `json:"open"`              // whether the environment is open to deployments
 	Closed  string     `json:"closed,omitempty"`  // why the environment is closed: its windows, a freeze or a hold

@@ -21,8 +21,9 @@ func (a *app) environmentsCommand() *cobra.Command {
 a worker. "!" marks drift that has lasted for a minute: nothing is running, a
 different artifact is running, instances are unhealthy, or something else was
 changed outside of Penstock. "restart due" means that the target, config or
-secret references changed after the last deployment. BEHIND compares an
-environment with the ones that it promotes from.`,
+secret references changed after the last deployment. "supervisor outdated" means
+that the next deployment or restart replaces the supervisor of a local target.
+BEHIND compares an environment with the ones that it promotes from.`,
 		Example: `  penstock environments
   penstock environments -o json | jq '.environments[] | {name, url}'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -47,6 +48,9 @@ func (a *app) printEnvironments(list events.Environments) {
 		running := formatInstanceHealth(e)
 		if e.RestartDue {
 			running = joinWords(running, "(restart due)")
+		}
+		if e.SupervisorOutdated {
+			running = joinWords(running, "(supervisor outdated)")
 		}
 		t.addRow(e.Name, cmp.Or(render.Digests(e.Live), shortDigest(e.Artifact)), shortCommit(e.Commit), e.Run, age, running, e.URL, e.Holder, strings.Join(e.Queue, ","),
 			a.formatClosedReason(e), strings.Join(render.Differences(e.Behind), "; "))

@@ -64,6 +64,7 @@ func (s *Service) describeEnvironment(name string) events.EnvironmentView {
 	slices.SortStableFunc(v.Live, func(a, b events.ArtifactView) int { return strings.Compare(a.Name, b.Name) })
 	if t := s.workers.findDeployedTarget(name, &v); t != nil {
 		v.Instances, v.Healthy, v.Restarts = t.Instances, t.Healthy, t.Restarts
+		v.SupervisorOutdated = t.SupervisorOutdated
 	}
 	v.Drift = s.workers.describeDrift(name, &v)
 	return v

@@ -27,6 +27,8 @@ import (
 //	GET  /v1/matches?artifact=A&run=R&window=1m&cursor=C&pattern=P  deploy.Matches
 //	GET  /v1/printed?after=CURSOR         events.DeployedOutput
 //	POST /v1/secrets                      values by reference
+//	GET  /v1/build                        buildID; only for local processes
+//	POST /v1/handover                     see handover.go; only for local processes
 //	POST /v1/down                         stops everything, then responds
 //
 // Every POST is safe to repeat.

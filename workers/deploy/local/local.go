@@ -15,6 +15,9 @@
 // and then SIGKILL, is restarted if it exits or stays unhealthy (monitor.go), and dies
 // with the supervisor.
 //
+// A worker with a newer build replaces the supervisor before it submits a deployment
+// (replace.go), and the instances keep running (handover.go).
+//
 // These rules keep a deployment from running twice or too late:
 //
 //   - each directory has one supervisor (the process holds a file lock) and accepts

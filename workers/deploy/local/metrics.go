@@ -33,6 +33,8 @@ type deploymentMetrics struct {
 	total   requestCounts
 	slots   []*slot // the oldest first; none for a time without requests
 	repeats repeatFilter
+
+	inheritedWaits waitRate // from before a handover
 }
 
 type slot struct {
@@ -167,15 +169,29 @@ func (f *requestMetrics) usualWaitsLocked(d *deploymentMetrics) waitRate {
 	var before *deploymentMetrics
 	for _, other := range f.deployments {
 		// Prefer a running version to a stopped one, and then the one that served last.
-		if other != d && other.total.all.requests > 0 && (before == nil || before.stopped && (!other.stopped || other.lastSlot() >= before.lastSlot())) {
+		if other != d && other.total.all.requests+other.inheritedWaits.requests > 0 && (before == nil || before.stopped && (!other.stopped || other.lastSlot() >= before.lastSlot())) {
 			before = other
 		}
 	}
 	if before == nil {
 		return waitRate{}
 	}
-	lastMinute := before.since(before.lastSlot() - int64(time.Minute/slotDuration))
-	return before.total.waitRate().max(lastMinute.waitRate())
+	return before.usualWaits()
+}
+
+func (d *deploymentMetrics) usualWaits() waitRate {
+	lastMinute := d.since(d.lastSlot() - int64(time.Minute/slotDuration))
+	return d.inheritedWaits.max(d.total.waitRate()).max(lastMinute.waitRate())
+}
+
+// waitsOf returns how often a group has kept requests waiting.
+func (f *requestMetrics) waitsOf(g deploy.Group) waitRate {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if d := f.ofGroupLocked(g); d != nil {
+		return d.usualWaits()
+	}
+	return waitRate{}
 }
 
 func (d *deploymentMetrics) lastSlot() int64 {

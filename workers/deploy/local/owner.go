@@ -29,7 +29,9 @@ func (d *Driver) Targets() []events.TargetInfo {
 			continue
 		}
 		if st, err := Status(dir); err == nil && st.Live != nil {
-			list = append(list, st.Info())
+			info := st.Info()
+			info.SupervisorOutdated = d.hasOutdatedSupervisor(dir)
+			list = append(list, info)
 		}
 	}
 	return list

@@ -3,7 +3,6 @@ package local
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -55,9 +54,9 @@ type router struct {
 	weightsID int         // as in requestMetrics
 	tries     *backendTry // a list of those in flight
 	outcomes  map[deploy.Group]*outcomes
-	turn      int                  // round robin among the backends of a group
-	idle      chan struct{}        // closed and replaced when a backend has become idle
-	servers   map[int]*http.Server // by port
+	turn      int                 // round robin among the backends of a group
+	idle      chan struct{}       // closed and replaced when a backend has become idle
+	servers   map[int]*portServer // by port
 }
 
 // backend is the router's view of one instance. It is guarded by router.mu.
@@ -75,7 +74,7 @@ type backend struct {
 
 func newRouter(log *slog.Logger, host string) *router {
 	r := &router{log: log, host: host, verifyToken: rand.Text(), outcomes: map[deploy.Group]*outcomes{},
-		idle: make(chan struct{}), servers: map[int]*http.Server{}}
+		idle: make(chan struct{}), servers: map[int]*portServer{}}
 	r.handler = r.newReverseProxy()
 	r.setRules(deploy.Settings{}, "")
 	return r
@@ -92,18 +91,7 @@ func (r *router) open(port int) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("router: %w", err)
 	}
-	port = l.Addr().(*net.TCPAddr).Port
-	srv := &http.Server{Handler: r, ReadHeaderTimeout: 30 * time.Second, IdleTimeout: 2 * time.Minute,
-		ErrorLog: slog.NewLogLogger(r.log.Handler(), slog.LevelDebug), DisableGeneralOptionsHandler: true, Protocols: new(http.Protocols)}
-	srv.Protocols.SetHTTP1(true)
-	srv.Protocols.SetUnencryptedHTTP2(true)
-	r.servers[port] = srv
-	go func() {
-		if err := srv.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			r.log.Error("router stopped listening", "port", port, "error", err)
-		}
-	}()
-	return port, nil
+	return r.serveLocked(l), nil
 }
 
 // closePort closes a port. Requests in flight may finish until ctx is done.

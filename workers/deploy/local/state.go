@@ -18,13 +18,14 @@ import (
 
 // The files of an environment's directory.
 const (
-	stateFile    = "state.json"      // what must survive the supervisor
-	lockFile     = "lock"            // held by the supervisor while it lives
-	addressFile  = "supervisor.json" // where it listens
-	logFile      = "supervisor.log"
-	artifactsDir = "artifacts" // executables by digest
-	logsDir      = "logs"      // the output of instances
-	workDir      = "work"      // their working directories
+	stateFile       = "state.json"      // what must survive the supervisor
+	lockFile        = "lock"            // held by the supervisor while it lives
+	replaceLockFile = "replace.lock"    // held by a new supervisor while it takes over
+	addressFile     = "supervisor.json" // where it listens
+	logFile         = "supervisor.log"
+	artifactsDir    = "artifacts" // executables by digest
+	logsDir         = "logs"      // the output of instances
+	workDir         = "work"      // their working directories
 )
 
 // maxResults is how many attempt results are kept. That covers months of deployments,

@@ -37,12 +37,18 @@ const idleTimeout = 30 * time.Second
 func Main(args []string) int {
 	flags := flag.NewFlagSet("supervise", flag.ContinueOnError)
 	dir := flags.String("dir", "", "directory of the environment")
+	replace := flags.Int("replace", 0, "PID of the running supervisor to take over from")
 	if flags.Parse(args) != nil {
 		return 2
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
-	err := Supervise(ctx, *dir)
+	var err error
+	if *replace != 0 {
+		err = superviseInstead(ctx, *dir, *replace)
+	} else {
+		err = Supervise(ctx, *dir)
+	}
 	switch {
 	case err == nil:
 		return 0
@@ -59,8 +65,12 @@ func Main(args []string) int {
 // routes requests to it, and runs the deployments that arrive on its control socket.
 // When ctx is done it stops everything; the next supervisor of dir restarts it. It also
 // returns after Down, after a period with no live release and no requests, and when dir
-// is removed. A directory has only one supervisor; a second one fails immediately.
+// is removed, and some time after a newer supervisor has taken over. A directory has only
+// one supervisor; a second one fails immediately.
 func Supervise(ctx context.Context, dir string) error {
+	if isBeingReplaced(dir) {
+		return fmt.Errorf("supervise %s: %w", dir, errLocked)
+	}
 	return SuperviseOn(ctx, dir, loopbackHost, func(dir string, log *slog.Logger) (host.Instances, error) {
 		return newProcesses(dir, log), nil
 	})
@@ -82,11 +92,9 @@ func SuperviseOn(ctx context.Context, dir, listen string, on func(dir string, lo
 	if err != nil {
 		return fmt.Errorf("supervise: %w", err)
 	}
-	log := slog.New(slog.NewTextHandler(os.Stderr, nil)).With("dir", dir, "supervisor", os.Getpid())
-	for _, d := range []string{artifactsDir, logsDir, workDir} {
-		if err := os.MkdirAll(filepath.Join(dir, d), 0o700); err != nil {
-			return fmt.Errorf("supervise: %w", err)
-		}
+	log := newSupervisorLog(dir)
+	if err := makeSubdirectories(dir); err != nil {
+		return fmt.Errorf("supervise: %w", err)
 	}
 	instances, err := on(dir, log)
 	if err != nil {
@@ -97,16 +105,35 @@ func SuperviseOn(ctx context.Context, dir, listen string, on func(dir string, lo
 		return fmt.Errorf("supervise %s: control socket: %w", dir, err)
 	}
 	defer tuneGarbageCollector()()
-	return newSupervisor(dir, st, log, instances, listen).serve(ctx, l, lock)
+	s := newSupervisor(dir, st, log, instances, listen)
+	if _, ok := instances.(*processes); ok {
+		s.enableHandover()
+	}
+	return s.serve(ctx, l, lock)
+}
+
+func newSupervisorLog(dir string) *slog.Logger {
+	return slog.New(slog.NewTextHandler(os.Stderr, nil)).With("dir", dir, "supervisor", os.Getpid())
+}
+
+func makeSubdirectories(dir string) error {
+	for _, d := range []string{artifactsDir, logsDir, workDir} {
+		if err := os.MkdirAll(filepath.Join(dir, d), 0o700); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // serve serves the control API until the supervisor has to stop.
 func (s *supervisor) serve(ctx context.Context, l net.Listener, lock *os.File) error {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
-	api := &http.Server{Handler: s.handler(end), ReadHeaderTimeout: 10 * time.Second}
+	api := &http.Server{Handler: s.handover.wrap(s.handler(end)), ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan error, 1)
-	s.restore() // must come first, or a new deployment could be mistaken for one that the previous supervisor lost
+	if s.predecessor == nil {
+		s.restore() // must come first, or a new deployment could be mistaken for one that the previous supervisor lost
+	}
 	go func() { served <- api.Serve(l) }()
 	s.log.Info("serving")
 	every := time.NewTicker(time.Second)
@@ -118,6 +145,17 @@ func (s *supervisor) serve(ctx context.Context, l net.Listener, lock *os.File) e
 			waiting = false
 		case err = <-served:
 			waiting = false
+		case successor := <-s.handover.successors():
+			instances, err := s.handOver(ctx, successor, ownership{lock, l})
+			if err != nil {
+				successor.Close()
+				s.log.Warn("cannot hand over; continuing", "error", err)
+				continue
+			}
+			s.log.Info("handed over")
+			s.serveAsPredecessor(ctx, successor, instances, api)
+			s.log.Info("ended")
+			return nil
 		case <-every.C:
 			waiting = lockFileExists(lock) && !s.idle(idleTimeout)
 		}

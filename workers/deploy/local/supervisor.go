@@ -44,6 +44,9 @@ type supervisor struct {
 	secrets secretCache
 	turn    chan struct{} // holds one token, which is needed to change the environment
 
+	handover    *handoverState // nil unless the instances are local processes
+	predecessor *predecessor   // nil unless it took over from a running supervisor
+
 	ctx    context.Context // canceled when the supervisor shuts down
 	cancel context.CancelCauseFunc
 	work   sync.WaitGroup // deployments and the initial restore
@@ -498,6 +501,7 @@ func (s *supervisor) close(forget bool) error {
 		wg.Go(g.stop)
 	}
 	wg.Wait()
+	s.predecessor.disconnect()
 	os.RemoveAll(filepath.Join(s.dir, workDir))
 	os.Remove(s.host.Secrets().Dir) // fails if an instance is still running
 	return err

@@ -49,6 +49,6 @@ func (v *taskSession) checkSupport(ctx context.Context, c *client) error {
 		return nil
 	}
 	return &unsentError{markUndone(workers.Fail("supervisor_outdated", fmt.Sprintf("the supervisor of environment %s is older than this worker and does not support %s; "+
-		"update the target's supervisor image if it has one, or run penstock environments stop %s and deploy again after 30 seconds",
-		v.request.Environment, render.And(slices.Sorted(maps.Keys(used))), v.request.Environment), false))}
+		"update the target's supervisor image if it has one, and deploy again",
+		v.request.Environment, render.And(slices.Sorted(maps.Keys(used)))), false))}
 }

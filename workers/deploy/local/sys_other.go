@@ -4,6 +4,7 @@ package local
 
 import (
 	"errors"
+	"net"
 	"os"
 	"os/exec"
 	"syscall"
@@ -20,3 +21,6 @@ func isTextBusy(error) bool              { return false }
 func instanceAttr() *syscall.SysProcAttr { return nil }
 func killOrphans(string) int             { return 0 }
 func processExited(int) bool             { return true }
+
+func sendFiles(*net.UnixConn, ...syscall.Conn) error         { return errors.ErrUnsupported }
+func receiveFiles(*net.UnixConn, string) ([]*os.File, error) { return nil, errors.ErrUnsupported }

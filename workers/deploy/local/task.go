@@ -130,6 +130,9 @@ func (v *taskSession) deploy(ctx context.Context, c *client) (*events.Result, er
 
 // submit transfers the artifact and the secrets, and submits the deployment.
 func (v *taskSession) submit(ctx context.Context, c *client) (*events.Result, error) {
+	if err := v.replaceOutdatedSupervisor(ctx, c); err != nil {
+		return nil, err
+	}
 	if err := v.checkSupport(ctx, c); err != nil {
 		return nil, err
 	}
@@ -169,7 +172,7 @@ func (v *taskSession) sendSecrets(ctx context.Context, c *client) error {
 		return nil
 	}
 	return &unsentError{markUndone(workers.Fail("supervisor_outdated", fmt.Sprintf("the supervisor of environment %s is older than this worker and does not support secrets; "+
-		"to replace it, run penstock environments stop %s and deploy again after 30 seconds", v.request.Environment, v.request.Environment), false))}
+		"update the target's supervisor image if it has one, and deploy again", v.request.Environment), false))}
 }
 
 // transferArtifact copies the artifact to the site, if the request has one.
