@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"strconv"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -33,6 +34,9 @@ func (a *app) printStatus(info events.ServerInfo) {
 	}
 	if len(info.FlagDebts) > 0 {
 		printFields(a.stdout, "", "Stale flags", strings.Join(info.FlagDebts, ", ")+" (same value for all users); see penstock flags")
+	}
+	if names := outdatedSupervisors(info.Workers); len(names) > 0 {
+		printFields(a.stdout, "", "Outdated", "the supervisor of "+render.And(names)+"; to replace it, deploy or run penstock environments restart "+shellQuote(names[0]))
 	}
 	for _, c := range info.EndingCredentials {
 		printFields(a.stdout, "", "Expires soon", fmt.Sprintf("%s %s, at %s: penstock auth %s renew %s", c.Kind, c.Name, a.formatRelativeTime(&c.ExpiresAt, "left"), c.Kind, shellQuote(c.Name)))
@@ -129,4 +133,17 @@ func (a *app) printSources(sources []events.DefinitionSource) {
 			a.printNote("%s", oneLine(src.Problem))
 		}
 	}
+}
+
+// outdatedSupervisors returns the environments whose supervisor is older than a worker.
+func outdatedSupervisors(workers []events.WorkerInfo) (names []string) {
+	for _, w := range workers {
+		for _, t := range w.Targets {
+			if t.SupervisorOutdated {
+				names = append(names, oneLine(t.Environment))
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }

@@ -34,6 +34,8 @@ func TestMain(m *testing.M) {
 			service(os.Args[2], os.Args[3])
 		case "conform":
 			conformance.Main(os.Args[2:])
+		case "abandon-handover":
+			abandonHandover(os.Args[len(os.Args)-1])
 		case "client":
 			client(os.Args[2])
 		}
@@ -122,7 +124,11 @@ func service(version, mode string) {
 		}
 	})
 	fmt.Println("version", version, "on", os.Getenv("PORT"))
-	err := http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), mux)
+	addHandoverRoutes(mux)
+	server := &http.Server{Addr: "127.0.0.1:" + os.Getenv("PORT"), Handler: mux, Protocols: new(http.Protocols)}
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(true)
+	err := server.ListenAndServe()
 	fmt.Fprintln(os.Stderr, err)
 	os.Exit(1)
 }
