@@ -71,7 +71,7 @@ contract: ## test the NATS behavior that Penstock relies on; run on every NATS u
 
 compat: ## test compatibility with files and data from earlier versions
 	$(GO) test -count=1 -run='KeepWorking|KeepsWorking|OpensWhole' ./cmd/penstock ./integration
-	PENSTOCK_LONG=1 $(GO) test -count=1 -run=KeepsWorking ./workers/deploy/local
+	PENSTOCK_LONG=1 $(GO) test -count=1 -timeout=30m -run=KeepsWorking ./workers/deploy/local
 
 # If time runs out during an execution, go test reports "context deadline exceeded". That is not a failure.
 fuzz: ## run every fuzz target for FUZZTIME (20s)

@@ -4,6 +4,7 @@ package local_test
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,17 +15,21 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// buildRelease builds the penstock binary of an earlier commit of this repository.
+// buildRelease builds the penstock binary of an earlier commit of this repository,
+// unless the directory $PENSTOCK_RELEASES has it as penstock-COMMIT.
 func buildRelease(t *testing.T, commit string) string {
 	t.Helper()
 	if os.Getenv("PENSTOCK_LONG") == "" {
 		t.Skip("slow test; set PENSTOCK_LONG=1 to run it")
 	}
+	if dir := os.Getenv("PENSTOCK_RELEASES"); dir != "" && exists(filepath.Join(dir, "penstock-"+commit)) {
+		return filepath.Join(dir, "penstock-"+commit)
+	}
 	if exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() != nil {
 		t.Skipf("commit %s is not in this checkout; run git fetch --unshallow", commit)
 	}
 	dir := t.TempDir()
-	build := exec.Command("sh", "-c", `git -C ../../.. archive "$1" | tar -x -C "$2" && cd "$2" && go build -trimpath -o old ./cmd/penstock`, "sh", commit, dir)
+	build := exec.Command("sh", "-c", `git -C ../../.. archive "$1" | tar -x -C "$2" && cd "$2" && go build -o old ./cmd/penstock`, "sh", commit, dir)
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("building %s: %v\n%s", commit, err, out)
 	}
@@ -33,7 +38,7 @@ func buildRelease(t *testing.T, commit string) string {
 
 func (b *fixture) canaryStep(version string, step, weight int) events.Result {
 	j := b.job("canary", version, "ok")
-	j.ID, j.With["step"], j.With["weight"] = j.ID+strings.Repeat("+", int(b.grant)), step, weight
+	j.ID, j.With["step"], j.With["weight"] = fmt.Sprint(j.ID, "-", b.grant), step, weight
 	return b.handler.Do(b.t.Context(), j)
 }
 

@@ -38,8 +38,9 @@ func (v *taskSession) replaceOutdatedSupervisor(ctx context.Context, c *client) 
 	if err != nil {
 		return err
 	}
-	// A rollback must not wait or take a risk, and a canary would lose its metrics.
-	canWait := v.request.Undo != "" || v.request.Redeploy == events.KindRollback || st.Beside != nil
+	// A rollback must not wait or take a risk, a canary would lose its metrics, and a run
+	// task is not a deployment.
+	canWait := v.request.Undo != "" || v.request.Redeploy == events.KindRollback || st.Beside != nil || v.request.Once != nil
 	if !needed && (canWait || !site.driver.isNewerThan(running)) {
 		return nil
 	}
@@ -57,7 +58,7 @@ func (v *taskSession) replaceOutdatedSupervisor(ctx context.Context, c *client) 
 		return &unsentError{markUndone(workers.Interrupted(ctx))}
 	case needed:
 		return &unsentError{markUndone(workers.Fail("supervisor_outdated", fmt.Sprintf(
-			"this deployment needs a newer supervisor in environment %s, and the running one could not be replaced: %v", v.request.Environment, err), true))}
+			"this task needs a newer supervisor in environment %s, and the running one could not be replaced: %v", v.request.Environment, err), true))}
 	default:
 		v.to.Note(fmt.Sprintf("continuing with the outdated supervisor, which could not be replaced: %v", err))
 	}
@@ -74,7 +75,7 @@ func (v *taskSession) replaceOutdatedSupervisor(ctx context.Context, c *client) 
 func checkReplaceable(st State) error {
 	switch {
 	case len(st.Deploying) > 0:
-		return errors.New("another deployment is in progress")
+		return errors.New("another deployment or run task is in progress")
 	case st.Restoring:
 		return errors.New("it is still starting the application")
 	}
