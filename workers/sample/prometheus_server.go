@@ -171,8 +171,8 @@ func (s *prometheusServer) query(ctx context.Context, text string, at time.Time)
 	switch {
 	case problem == nil && (status == http.StatusBadRequest || status == http.StatusUnprocessableEntity) && a.Error != "":
 		return a.Data, kind.Fail(codeInput, "Prometheus rejected the query: %s", a.Error)
-	case problem == nil && status >= 500 && a.Error != "":
-		return a.Data, &events.TaskError{Code: codeNoAnswer, Retryable: true, Message: u.Host + " could not run the query: " + render.Truncate(a.Error, maxQuoted)}
+	case problem == nil && status >= 500 && a.Error != "": // as when it refuses to return a partial result
+		return a.Data, &events.TaskError{Code: codePartial, Retryable: true, Message: u.Host + " could not run the query: " + render.Truncate(a.Error, maxQuoted)}
 	case status == http.StatusNotFound:
 		return a.Data, kind.Fail(codeNoAnswer, "%s has no Prometheus API at %s; the URL may be missing a path, such as /prometheus", u.Host, u.Path)
 	}
