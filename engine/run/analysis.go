@@ -30,6 +30,12 @@ const (
 	sampleInconclusive = "inconclusive"
 )
 
+// Error codes of sample tasks.
+const (
+	codeNoData          = "no_data"          // there is nothing to measure
+	codePartialResponse = "partial_response" // the server has only part of the data
+)
+
 // beginAnalysis starts an analysis step that lasts for d.
 func (x *step) beginAnalysis(t *Task, d time.Duration) {
 	t.Status = taskAnalyzing
@@ -142,6 +148,7 @@ func (x *step) handleSampleEnd(s *Task, outputs record.Values) {
 	switch {
 	case s.Outcome != events.Succeeded:
 		seen.Last, seen.Why = sampleInconclusive, "sampling failed: "+s.Error.Message
+		seen.Partial = seen.Partial || s.Error.Code == codePartialResponse
 	case m.Compare != "":
 		x.recordComparison(t, i, outputs, now)
 	default:
@@ -150,7 +157,9 @@ func (x *step) handleSampleEnd(s *Task, outputs record.Values) {
 	if s.Outcome == events.Succeeded {
 		seen.Cursor, _ = outputs["cursor"].(string)
 	}
-	if seen.Last == sampleInconclusive {
+	// A metrics server takes a while to find the instances of a step.
+	isStarting := m.Compare != "" && seen.Until == 0 && s.Outcome != events.Succeeded && s.Error.Code == codeNoData
+	if seen.Last == sampleInconclusive && !isStarting {
 		seen.Neither++
 	}
 	t.Roll.scheduleSample(m, now)
@@ -265,7 +274,7 @@ func (x *step) endAnalysisInconclusive(t *Task, why []string) {
 // so it continues. This does not apply to a flag, whose application already has
 // users.
 func (x *step) isFirstDeployWithoutData(t *Task, m *workflows.Metric, seen *Metric) bool {
-	return x.isFirstDeploy(t) && (usesRouterComparison(m) || len(seen.Samples) == 0 && seen.Counts.Total == 0)
+	return x.isFirstDeploy(t) && (usesRouterComparison(m) || len(seen.Samples) == 0 && seen.Counts.Total == 0 && !seen.Partial)
 }
 
 // isFirstDeploy reports whether a deployment is known to replace nothing.

@@ -341,8 +341,9 @@ type Metric struct {
 	Last     string    `json:"last,omitempty"`    // "pass", "fail" or "inconclusive"
 	Why      string    `json:"why,omitempty"`     // why the latest sample was inconclusive
 	NextAt   int64     `json:"next,omitempty"`
-	Asked    int       `json:"asked,omitempty"`  // number of samples requested
-	Cursor   string    `json:"cursor,omitempty"` // where the latest sample ended, as its worker reported
+	Asked    int       `json:"asked,omitempty"`   // number of samples requested
+	Cursor   string    `json:"cursor,omitempty"`  // where the latest sample ended, as its worker reported
+	Partial  bool      `json:"partial,omitempty"` // a sample was rejected as incomplete, so there may be data
 
 	Counts sequential.Counts `json:"counts,omitzero"` // for a comparison: the requests in this step
 	Ms     int64             `json:"ms,omitempty"`    // for a comparison: the time that Counts covers
