@@ -18,7 +18,8 @@ import (
 )
 
 // discoveryDefinitions defines a canary that fails only once Prometheus reports a
-// version one higher than the baseline's. All commits build the same artifact.
+// version one higher than the baseline's. It has the same artifact as release 1. Release 3
+// has another, and is undone.
 const discoveryDefinitions = `
 apiVersion: penstock/v1
 kind: Environment
@@ -76,6 +77,21 @@ spec:
       onFail: stopped
     done: {final: succeeded}
     stopped: {final: failed, message: '${{ run.error.message }}'}
+---
+apiVersion: penstock/v1
+kind: Workflow
+metadata: {name: release-3}
+spec:
+  inputs: {repository: {type: string}, commit: {type: string}}
+  initial: build
+  states:
+    build:
+      task: build
+      with: {repository: '${{ inputs.repository }}', commit: '${{ inputs.commit }}', command: [sh, -c, 'cp %[3]s app; echo >> app'], artifact: app}
+      next: production
+    production: {deploy: {environment: production, strategy: recreate, artifact: '${{ build.digest }}'}, next: undo}
+    undo: {compensate: [production], next: done}
+    done: {final: succeeded}
 `
 
 // Prometheus finds the live instances and a canary of the same artifact, and a query
@@ -145,9 +161,12 @@ func TestDiscovery_PrometheusDistinguishesVersions(t *testing.T) {
 				}
 				return resp.StatusCode, list
 			}
-			eventually(t, "only the live instances with a port are listed", func() (bool, error) {
+			if third, _ := release("3"); third.Outcome != events.Succeeded {
+				t.Fatalf("third release: %+v", third)
+			}
+			eventually(t, "only the restored instances with a port are listed", func() (bool, error) {
 				_, list := get("", admin.Token)
-				return len(list) == 2 && list[0].Labels["run"] == first.ID && list[1].Labels["run"] == first.ID, nil
+				return len(list) == 2 && list[0].Labels["run"] == first.ID && list[1].Labels["commit"] == firstCommit, nil
 			})
 			if status, list := get("?environment=queue", admin.Token); status != http.StatusOK || list == nil || len(list) > 0 {
 				t.Errorf("environment without a port: status %d, %v", status, list)

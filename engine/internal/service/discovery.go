@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
@@ -8,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
@@ -51,14 +51,14 @@ func (s *Service) listScrapeTargets(ctx context.Context, who Principal, req even
 		case <-wait.Done():
 		}
 		for _, in := range s.instances.last(name) {
-			workflow, source, err := s.findInstanceOrigin(ctx, name, in)
+			origin, err := s.findInstanceOrigin(ctx, name, in)
 			if err != nil {
 				return nil, err
 			}
-			if !reads(workflow) {
+			if !reads(origin.workflow) {
 				continue
 			}
-			labels := map[string]string{"environment": name, "host": in.Host, "digest": events.ArtifactDigest(in.Artifact), "commit": source.Commit, "run": in.Run}
+			labels := map[string]string{"environment": name, "host": in.Host, "digest": events.ArtifactDigest(in.Artifact), "commit": origin.commit, "run": origin.run}
 			maps.DeleteFunc(labels, func(_, value string) bool { return value == "" })
 			list = append(list, events.ScrapeTarget{Targets: []string{in.Address}, Labels: labels})
 		}
@@ -101,26 +101,40 @@ func (s *Service) queryInstances(ctx context.Context, name string) (list []event
 	return list, err
 }
 
-// findInstanceOrigin returns the workflow that deployed an instance, and the source
-// that canary queries use for its artifact. Both are empty if they are unknown.
-func (s *Service) findInstanceOrigin(ctx context.Context, environment string, in events.InstanceAddress) (workflow string, source record.Source, err error) {
-	line, found := s.o.Index.Run(in.Run)
-	for _, live := range s.o.Index.Environment(environment).Versions(s.o.Definitions.Current().Environment(environment)).Live {
-		if live.Run == in.Run && run.SameArtifact(live.Ref, in.Artifact) {
-			if found {
-				return line.Workflow, live.Source, nil
-			}
-			return live.Workflow, live.Source, nil
+// instanceOrigin is the deployment that an instance belongs to, with the values that
+// canary queries use for it. Unknown values are empty.
+type instanceOrigin struct{ run, workflow, commit string }
+
+// findInstanceOrigin returns the origin of an instance. An instance that an undo started
+// belongs to the deployment that was restored, not to the run that started it.
+func (s *Service) findInstanceOrigin(ctx context.Context, environment string, in events.InstanceAddress) (instanceOrigin, error) {
+	var live instanceOrigin
+	for _, l := range s.o.Index.Environment(environment).Versions(s.o.Definitions.Current().Environment(environment)).Live {
+		if run.SameArtifact(l.Ref, in.Artifact) {
+			line, _ := s.o.Index.Run(l.Run)
+			live = instanceOrigin{l.Run, cmp.Or(line.Workflow, l.Workflow), l.Source.Commit}
 		}
 	}
-	if !found {
-		return "", source, nil
+	line, found := s.o.Index.Run(in.Run)
+	unknown := instanceOrigin{run: in.Run, workflow: line.Workflow}
+	if !found || live.run == in.Run {
+		return cmp.Or(live, unknown), nil
 	}
 	_, state, err := s.readLastRecord(ctx, line)
-	if state != nil {
-		source = state.SourceOf(in.Artifact)
+	if state == nil {
+		return cmp.Or(live, unknown), err
 	}
-	return line.Workflow, source, err
+	for _, e := range slices.Backward(state.Effects) {
+		switch {
+		case e.Env != environment || !e.Deploys:
+		case run.SameArtifact(e.Artifact, in.Artifact):
+			return instanceOrigin{in.Run, line.Workflow, state.SourceOf(in.Artifact).Commit}, nil
+		case e.Before != nil && run.SameArtifact(e.Before.Artifact, in.Artifact):
+			restored, _ := s.o.Index.Run(e.Before.Run)
+			return instanceOrigin{e.Before.Run, restored.Workflow, e.Before.Source.Commit}, nil
+		}
+	}
+	return cmp.Or(live, unknown), nil
 }
 
 // instanceCache holds the last reported instances of each environment.
