@@ -314,6 +314,18 @@ func (s *dockerHost) ensureNetwork(ctx context.Context) error {
 	return err
 }
 
+// ensureVolumes creates the environment's volumes if they are missing. Podman ignores
+// the options of a volume that a mount creates, and would keep the secrets on disk.
+func (s *dockerHost) ensureVolumes(ctx context.Context) error {
+	labels := s.roleLabels(roleSupervisor)
+	if _, err := s.engine.VolumeCreate(ctx, client.VolumeCreateOptions{Name: s.resourceName(), Labels: labels}); err != nil {
+		return err
+	}
+	_, err := s.engine.VolumeCreate(ctx, client.VolumeCreateOptions{Name: s.secretsVolume(), Labels: labels,
+		Driver: "local", DriverOpts: map[string]string{"type": "tmpfs", "device": "tmpfs", "o": "mode=0755,nosuid,nodev,noexec"}})
+	return err
+}
+
 // createSupervisor creates a supervisor's container, which mounts only the engine's
 // socket and the environment's volumes. Stopping it kills it immediately, so its
 // instances keep running for the next supervisor to adopt.
@@ -329,6 +341,9 @@ func (s *dockerHost) createSupervisor(ctx context.Context, name string, want sup
 	if err != nil {
 		return "", err
 	}
+	if err := s.ensureVolumes(ctx); err != nil {
+		return "", err
+	}
 	made, err := createNamedContainer(ctx, s.engine, client.ContainerCreateOptions{Name: name,
 		Config: &container.Config{
 			Image: want.Image, Labels: labels, User: "0:0", StopSignal: "SIGKILL", ExposedPorts: network.PortSet{exposed: {}},
@@ -341,9 +356,8 @@ func (s *dockerHost) createSupervisor(ctx context.Context, name string, want sup
 			LogConfig:     limits,
 			Mounts: []mount.Mount{
 				{Type: mount.TypeBind, Source: want.Socket, Target: socketPath},
-				{Type: mount.TypeVolume, Source: s.resourceName(), Target: dataDir, VolumeOptions: &mount.VolumeOptions{Labels: s.roleLabels(roleSupervisor)}},
-				{Type: mount.TypeVolume, Source: s.secretsVolume(), Target: secretsDir, VolumeOptions: &mount.VolumeOptions{Labels: s.roleLabels(roleSupervisor), NoCopy: true,
-					DriverConfig: &mount.Driver{Name: "local", Options: map[string]string{"type": "tmpfs", "device": "tmpfs", "o": "mode=0755,nosuid,nodev,noexec"}}}},
+				{Type: mount.TypeVolume, Source: s.resourceName(), Target: dataDir},
+				{Type: mount.TypeVolume, Source: s.secretsVolume(), Target: secretsDir, VolumeOptions: &mount.VolumeOptions{NoCopy: true}},
 			},
 			ReadonlyRootfs: true, Tmpfs: map[string]string{"/tmp": ""}, CapDrop: []string{"ALL"},
 			SecurityOpt: []string{"no-new-privileges", "label=disable"}, // SELinux would otherwise deny access to the socket

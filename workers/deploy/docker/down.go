@@ -3,6 +3,7 @@ package docker
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -37,8 +38,9 @@ func (d *Driver) Program(ctx context.Context, args ...string) (artifact string, 
 	}
 	defer removeContainer(ctx, c, made.ID)
 	name := fmt.Sprintf("penstock-program-%x", sha256.Sum256([]byte(owner+" "+strings.Join(args, " "))))[:30]
-	_, err = c.ContainerCommit(ctx, made.ID, client.ContainerCommitOptions{Reference: name,
-		Config: &container.Config{Entrypoint: append([]string{programPath}, args...), Labels: map[string]string{labelInstallation: owner}}})
+	entrypoint, _ := json.Marshal(append([]string{programPath}, args...))                   // strings always encode
+	_, err = c.ContainerCommit(ctx, made.ID, client.ContainerCommitOptions{Reference: name, // Podman ignores Config
+		Changes: []string{"ENTRYPOINT " + string(entrypoint)}, Config: &container.Config{Labels: map[string]string{labelInstallation: owner}}})
 	if err != nil {
 		return "", err
 	}

@@ -289,6 +289,7 @@ func (in *instance) streamLogsUntilExit(out io.WriteCloser, since time.Time) {
 	ctx := context.Background()
 	defer close(in.done)
 	defer out.Close()
+	go in.removeIfRestarted(ctx)
 	for {
 		copied := make(chan struct{})
 		go func() {

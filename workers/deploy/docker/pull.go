@@ -129,18 +129,21 @@ func (s envScope) pruneImages(ctx context.Context, c *client.Client, inUse []str
 		return err
 	}
 	type taggedImage struct {
-		tag string
+		tags []string // Podman can list one tag under two registries
 		*image.InspectResponse
 	}
 	var others []taggedImage
 	for _, item := range list.Items {
+		byShortTag := map[string][]string{}
 		for _, tag := range item.RepoTags {
-			short := shortTag(tag)
+			byShortTag[shortTag(tag)] = append(byShortTag[shortTag(tag)], tag)
+		}
+		for short, tags := range byShortTag {
 			if !strings.HasPrefix(short, s.retentionRepository()+":") || slices.ContainsFunc(inUse, func(a string) bool { return a != "" && short == s.retentionTag(a) }) {
 				continue
 			}
-			if found, err := c.ImageInspect(ctx, tag); err == nil {
-				others = append(others, taggedImage{tag, &found.InspectResponse})
+			if found, err := c.ImageInspect(ctx, tags[0]); err == nil {
+				others = append(others, taggedImage{tags, &found.InspectResponse})
 			}
 		}
 	}
@@ -149,9 +152,13 @@ func (s envScope) pruneImages(ctx context.Context, c *client.Client, inUse []str
 	})
 	var errs []error
 	for _, o := range others[min(keep, len(others)):] {
-		_, err := c.ImageRemove(ctx, o.tag, client.ImageRemoveOptions{PruneChildren: true})
+		var err error
+		for _, tag := range o.tags {
+			_, removeErr := c.ImageRemove(ctx, tag, client.ImageRemoveOptions{PruneChildren: true})
+			err = errors.Join(err, removeErr)
+		}
 		errs = append(errs, err)
-		if err == nil && len(o.RepoTags) == 1 { // the image has no other tag
+		if err == nil && len(o.RepoTags) == len(o.tags) { // the image has no other tag
 			for _, digest := range o.RepoDigests {
 				c.ImageRemove(ctx, digest, client.ImageRemoveOptions{PruneChildren: true}) // ignore the error for an image that a container still uses
 			}
