@@ -2,6 +2,7 @@ package parse
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -21,7 +22,8 @@ import (
 //
 // change is called with each current value and returns the new one. The rest of the
 // file is preserved byte for byte; if that cannot be guaranteed, Replace returns an
-// error.
+// error. A value that cannot be edited, such as an alias, is an error only if change
+// changes it. A path that ends with a key at any depth skips mappings and lists.
 func Replace(file []byte, path string, change func(value string) (string, error)) ([]byte, error) {
 	way, err := parsePath(path)
 	if err != nil {
@@ -31,17 +33,24 @@ func Replace(file []byte, path string, change func(value string) (string, error)
 	if err != nil {
 		return nil, err
 	}
-	found := docs
-	for _, h := range way {
-		found = h.selectFrom(found)
-	}
 	text, edits := newLineIndex(file), []scalarEdit{}
-	for _, n := range found {
-		e, err := text.planEdit(n, change)
+	for _, n := range selectPath(docs, way) {
+		current := cmp.Or(n.Alias, n)
+		if current.Kind != yaml.ScalarNode {
+			if way[len(way)-1].recursive {
+				continue
+			}
+			return nil, fmt.Errorf("line %d: the value is a mapping or a list, not a scalar", n.Line)
+		}
+		value, err := change(current.Value)
+		if err == nil && value != current.Value {
+			var e scalarEdit
+			e, err = text.planEdit(n, value)
+			edits = append(edits, e)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", n.Line, err)
 		}
-		edits = append(edits, e)
 	}
 	slices.SortFunc(edits, func(a, b scalarEdit) int { return a.start - b.start })
 	var out []byte
@@ -51,8 +60,7 @@ func Replace(file []byte, path string, change func(value string) (string, error)
 		at, e.node.Value, e.node.Tag = e.end, e.value, ""
 	}
 	out = append(out, file[at:]...)
-	after, err := parseDocuments(out)
-	if err != nil || !slices.EqualFunc(docs, after, equalTrees) {
+	if !parsesTo(out, docs) {
 		return nil, fmt.Errorf("cannot set %s without changing the rest of the file; put its value in quotes on its own line", path)
 	}
 	return out, nil
@@ -74,11 +82,17 @@ func parseDocuments(file []byte) ([]*yaml.Node, error) {
 	return nil, fmt.Errorf("invalid YAML: %w", err)
 }
 
+// parsesTo reports whether a file has the given documents.
+func parsesTo(file []byte, docs []*yaml.Node) bool {
+	after, err := parseDocuments(file)
+	return err == nil && slices.EqualFunc(docs, after, equalTrees)
+}
+
 // equalTrees reports whether two YAML trees are equivalent. A node of a without a
-// tag was edited, so its tag is not compared.
+// tag was edited, so its tag is not compared. Comments are ignored, because an edit
+// can attach an unchanged comment to another node.
 func equalTrees(a, b *yaml.Node) bool {
-	return a.Kind == b.Kind && a.Value == b.Value && a.Anchor == b.Anchor && (a.Tag == b.Tag || a.Tag == "") &&
-		a.HeadComment == b.HeadComment && a.LineComment == b.LineComment && a.FootComment == b.FootComment && slices.EqualFunc(a.Content, b.Content, equalTrees)
+	return a.Kind == b.Kind && a.Value == b.Value && a.Anchor == b.Anchor && (a.Tag == b.Tag || a.Tag == "") && slices.EqualFunc(a.Content, b.Content, equalTrees)
 }
 
 // scalarEdit is the replacement of one scalar.
@@ -131,28 +145,19 @@ func (l *lineIndex) offset(n *yaml.Node) int {
 	return at
 }
 
-func (l *lineIndex) planEdit(n *yaml.Node, change func(string) (string, error)) (scalarEdit, error) {
+func (l *lineIndex) planEdit(n *yaml.Node, value string) (scalarEdit, error) {
 	switch {
 	case n.Kind == yaml.AliasNode:
 		return scalarEdit{}, fmt.Errorf("*%s is an alias of a shared value; replace it with a literal value", n.Value)
-	case n.Kind != yaml.ScalarNode:
-		return scalarEdit{}, errors.New("the value is a mapping or a list, not a scalar")
 	case n.Anchor != "":
 		return scalarEdit{}, fmt.Errorf("the value has the anchor &%s and may be shared; use a literal value where it should change", n.Anchor)
 	}
-	e := scalarEdit{node: n, start: l.offset(n)}
+	e := scalarEdit{node: n, start: l.offset(n), value: value, token: quoteLike(n, value)}
 	var err error
 	if e.end, err = l.scalarEnd(n, e.start); err != nil {
 		return e, err
 	}
-	if e.value, err = change(n.Value); err != nil {
-		return e, err
-	}
-	e.token = quoteLike(n, e.value)
-	switch {
-	case e.value == n.Value:
-		e.token = string(l.file[e.start:e.end])
-	case e.start == e.end && e.start > 0 && l.file[e.start-1] != ' ': // "digest:", without a value
+	if e.start == e.end && e.start > 0 && l.file[e.start-1] != ' ' { // "digest:", without a value
 		e.token = " " + e.token
 	}
 	return e, nil
@@ -189,22 +194,49 @@ func quoteChar(n *yaml.Node) byte {
 }
 
 // quoteLike quotes value in the style of n. If n is unquoted, it adds quotes only if
-// YAML would otherwise misread the value.
+// a reader could otherwise misread the value.
 func quoteLike(n *yaml.Node, value string) string {
 	quote := quoteChar(n)
-	if quote == 0 {
-		var alone yaml.Node
-		if !strings.ContainsAny(value, ",[]{}") && yaml.Load([]byte(value), &alone) == nil && len(alone.Content) == 1 {
-			if s := alone.Content[0]; s.Kind == yaml.ScalarNode && s.Style == 0 && s.Value == value && (s.Tag == "!!str" || s.Tag == n.Tag) {
-				return value
-			}
-		}
-		quote = '"'
+	if quote == 0 && (isPlainString(value) || keepsPlainType(n.Value, value)) {
+		return value
 	}
 	if quote == '\'' {
 		return "'" + strings.ReplaceAll(value, "'", "''") + "'"
 	}
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(value) + `"`
+}
+
+var (
+	// boolPattern and numberPattern match what YAML 1.1 or 1.2 may read as a boolean or
+	// a number. Helm and Kubernetes use YAML 1.1.
+	boolPattern   = regexp.MustCompile(`^(?i:y|n|yes|no|on|off|true|false)$`)
+	numberPattern = regexp.MustCompile(`^[-+]?(0[xX][0-9a-fA-F_]+|0[oObB][0-9_]+|(\d[\d_]*(:[0-5]?\d)*(\.[\d_]*)?|\.\d[\d_]*)([eE][-+]?[\d_]+)?)$`)
+)
+
+// isPlainString reports whether value, without quotes, is read as the same string in
+// any position and any version of YAML.
+func isPlainString(value string) bool {
+	if strings.ContainsAny(value, ",[]{}?") || strings.HasPrefix(value, ":") || value == "-" || value == "=" || boolPattern.MatchString(value) || numberPattern.MatchString(value) {
+		return false
+	}
+	var alone yaml.Node
+	if yaml.Load([]byte(value), &alone) != nil || len(alone.Content) != 1 {
+		return false
+	}
+	s := alone.Content[0]
+	return s.Kind == yaml.ScalarNode && s.Style == 0 && s.Value == value && s.Tag == "!!str"
+}
+
+// keepsPlainType reports whether two unquoted values are both booleans or both numbers.
+// The new number must print as it is written: Helm prints 1.10 as 1.1, and 1000000 as
+// 1e+06.
+func keepsPlainType(old, value string) bool {
+	if boolPattern.MatchString(old) {
+		return value == "true" || value == "false" || !strings.EqualFold(old, "true") && !strings.EqualFold(old, "false") && boolPattern.MatchString(value)
+	}
+	number, err := strconv.ParseFloat(value, 64)
+	return err == nil && numberPattern.MatchString(old) && numberPattern.MatchString(value) &&
+		!strings.Contains(value, "e") && value != "-0" && fmt.Sprint(number) == value
 }
 
 // pathSegment is one step of a Replace path.
@@ -241,6 +273,25 @@ func parsePath(path string) (segments []pathSegment, err error) {
 	return segments, nil
 }
 
+// selectPath returns the nodes that a path selects from the given nodes.
+func selectPath(nodes []*yaml.Node, path []pathSegment) []*yaml.Node {
+	for _, h := range path {
+		nodes = h.selectFrom(nodes)
+	}
+	return nodes
+}
+
+// valuesOfKey returns the values of a key in a mapping. It returns all values of a
+// duplicate key, because readers disagree about which one counts.
+func valuesOfKey(n *yaml.Node, key string) (values []*yaml.Node) {
+	for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
+		if k := n.Content[i]; k.Kind == yaml.ScalarNode && k.Value == key {
+			values = append(values, n.Content[i+1])
+		}
+	}
+	return values
+}
+
 // selectFrom returns the nodes that the segment selects from the given nodes.
 func (h pathSegment) selectFrom(nodes []*yaml.Node) (to []*yaml.Node) {
 	for _, n := range nodes {
@@ -248,9 +299,7 @@ func (h pathSegment) selectFrom(nodes []*yaml.Node) (to []*yaml.Node) {
 		case h.recursive:
 			to = append(to, h.findRecursive(n)...)
 		case h.key != "":
-			if v := valueSlot(n, h.key); v != nil {
-				to = append(to, *v)
-			}
+			to = append(to, valuesOfKey(n, h.key)...)
 		case h.filterPath == nil:
 			if n.Kind == yaml.SequenceNode && h.index < len(n.Content) {
 				to = append(to, n.Content[h.index])
@@ -266,9 +315,7 @@ func (h pathSegment) selectFrom(nodes []*yaml.Node) (to []*yaml.Node) {
 
 // findRecursive returns the values of the segment's key at any depth.
 func (h pathSegment) findRecursive(n *yaml.Node) (found []*yaml.Node) {
-	if v := valueSlot(n, h.key); v != nil {
-		found = append(found, *v)
-	}
+	found = valuesOfKey(n, h.key)
 	for _, c := range n.Content {
 		found = append(found, h.findRecursive(c)...)
 	}
