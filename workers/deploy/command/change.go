@@ -26,6 +26,8 @@ type change struct {
 	version   driver.Version // what the request deploys; see resolveVersion
 	served    bool           // whether a command is known to have affected traffic
 	reverting bool           // the deployment has failed
+	// reportsPartial means that the status command distinguishes partial deployments.
+	reportsPartial bool
 }
 
 // deploy runs the request. It ends with the desired versions, the previous versions, or
@@ -82,6 +84,7 @@ func (x *change) plan(ctx context.Context) (err error) {
 	case r.Undo == "" && r.Step > 0 && r.Weight < 100 && !was.Live.Equal(x.version):
 		x.want = versions{Live: was.Live, Beside: x.version, Weight: r.Weight}
 	case r.Undo == "" || x.was == nil:
+	case was.Partial && (len(listed.Live) == 0 || listed.Live.Equal(x.version.Without(r.Keep))):
 	case listed.Beside.Has(r.Undo):
 		x.want = versions{Live: was.Live}
 	case listed.Live.Equal(x.version.Without(r.Keep)):
@@ -93,10 +96,7 @@ func (x *change) plan(ctx context.Context) (err error) {
 			return driver.Invalid(r, "command", fmt.Errorf("removing artifact %s requires an undo command; add one, or remove the artifact manually", name))
 		}
 	}
-	if r.Removes() && r.Action == "" && x.state.previousUnknown(r.Undo) {
-		return &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("the version before %s is unknown, so resolve this manually; add a status command so that the target can report it", events.ShortArtifact(r.Undo))}
-	}
-	return nil
+	return x.checkRemoval(was)
 }
 
 // currentVersions returns the versions that the status command reports, or the saved
@@ -106,6 +106,12 @@ func (x *change) currentVersions(ctx context.Context) (*versions, error) {
 		return x.savedVersions(), nil
 	}
 	answer, err := x.queryStatus(ctx)
+	x.reportsPartial = answer.HasPartial
+	if err == nil && x.request.Undo == "" && !answer.Partial && len(answer.Live)+len(answer.Beside) == 0 && x.state.expectsLive() {
+		// Many status commands also report nothing for an application that is unhealthy.
+		x.to.Note("status reports that nothing is deployed, but this host deployed a version earlier; a rollback will not remove the application")
+		answer.Partial = true
+	}
 	return &answer.versions, err
 }
 
@@ -114,6 +120,9 @@ func (x *change) queryStatus(ctx context.Context) (commandOutput, error) {
 	answer, err := x.run(ctx, actionStatus, x.Status, requested, nil, nil)
 	switch {
 	case err != nil:
+	case answer.Unknown:
+		err = &deploy.Failure{Code: codeStatusUnknown, Message: "status reports that the state of the environment is unknown"}
+	case answer.Partial && len(answer.Live) == 0:
 	case len(requested) > 1 && (!answer.Known || answer.Live[""] != "" || answer.Beside[""] != ""):
 		err = &deploy.Failure{Code: codeBadStatus, Message: fmt.Sprintf(`status must report each artifact by name in its last line, like {"artifacts": {%q: "sha256:…"}}`, x.primary)}
 	case !answer.Known:
@@ -287,12 +296,16 @@ func (x *change) runShift(ctx context.Context, version driver.Version, weight in
 }
 
 // confirm checks with the status command that the desired versions are deployed. If
-// status fails, it trusts the commands, which succeeded.
+// status fails, it trusts the commands, which succeeded, but not if status reports that
+// the state is unknown.
 func (x *change) confirm(ctx context.Context) error {
 	if len(x.Status) == 0 {
 		return nil
 	}
 	now, err := x.queryStatus(ctx)
+	if isStatusUnknown(err) {
+		return err
+	}
 	if err != nil {
 		x.to.Note("cannot verify the deployment: " + err.Error())
 		return nil
@@ -350,9 +363,19 @@ func (x *change) rollBack(ctx context.Context) error {
 	if x.was == nil {
 		return errors.New("the previous version is unknown; add a status command so that the target can report it")
 	}
-	if x.confirmRestored(ctx) {
+	before := *x.was
+	restored, uncertain := x.checkRestored(ctx)
+	if restored {
 		x.served = false // the status command confirms that the deployment changed nothing
 		return nil
+	}
+	if removes(x.version, x.was.Live) {
+		switch {
+		case before.Partial:
+			return errors.New("the previous version is unknown, so nothing was removed")
+		case uncertain:
+			return errors.New("status reports a partial or unknown deployment, so nothing was removed")
+		}
 	}
 	if x.served {
 		x.updateAttempt(func(a *attempt) { a.Reverted = true })
@@ -377,20 +400,27 @@ func (x *change) rollBack(ctx context.Context) error {
 }
 
 // confirmRestored reports whether the status command shows the previous versions.
-// For the names in Request.Keep, it adopts the current artifacts, so that a rollback
-// does not overwrite them.
 func (x *change) confirmRestored(ctx context.Context) bool {
+	restored, _ := x.checkRestored(ctx)
+	return restored
+}
+
+// checkRestored reports whether the status command shows the previous versions, and
+// whether it reports a partial or unknown state. For the names in Request.Keep, it
+// adopts the current artifacts, so that a rollback does not overwrite them.
+func (x *change) checkRestored(ctx context.Context) (restored, uncertain bool) {
 	if len(x.Status) == 0 {
-		return false
+		return false, false
 	}
 	now, err := x.queryStatus(ctx)
 	if err != nil {
-		return false
+		return false, isStatusUnknown(err)
 	}
 	was := *x.was
+	was.Partial = was.Partial && len(was.Live) == 0 // a rollback restores the last complete version
 	was.Live = x.withKept(was.Live, now.Live)
 	x.was = &was
-	return x.matches(now.versions, was)
+	return x.matches(now.versions, was), now.Partial
 }
 
 func (x *change) successResult(previous string) events.Result {

@@ -11,6 +11,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path/filepath"
@@ -91,6 +92,9 @@ func (x *change) Running(ctx context.Context) (info events.TargetInfo, err error
 	info.Artifact, info.Artifacts = now.Live.Pick(x.primary), events.JoinArtifacts(now.Live.Named())
 	if len(now.Live) > 0 {
 		info.Instances, info.Healthy = x.instanceCount, x.instanceCount
+	}
+	if now.Partial {
+		info.Artifact, info.Instances, info.Healthy, info.Changed = cmp.Or(info.Artifact, x.request.Artifact), x.instanceCount, 0, "status reports a partial deployment"
 	}
 	if err == nil && len(now.Beside) > 0 {
 		err = errors.New("a canary is in progress")

@@ -24,12 +24,16 @@ type versions struct {
 	Live   driver.Version `json:"artifact"`         // empty if nothing is live
 	Beside driver.Version `json:"beside,omitempty"` // the canary version, which runs beside the live one
 	Weight int            `json:"weight,omitempty"` // the canary's percentage of the traffic
+	// Partial means that something is deployed, but not all of one version. Live is then
+	// the last complete version, or empty if that is unknown.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // sameTraffic reports whether the same versions get the same traffic. It ignores a
-// canary without traffic, which status need not report.
+// canary without traffic, which status need not report. A partial deployment
+// matches nothing.
 func (v versions) sameTraffic(o versions) bool {
-	return v.Live.Equal(o.Live) && v.Weight == o.Weight && (v.Weight == 0 || v.Beside.Equal(o.Beside))
+	return !v.Partial && !o.Partial && v.Live.Equal(o.Live) && v.Weight == o.Weight && (v.Weight == 0 || v.Beside.Equal(o.Beside))
 }
 
 // serves reports whether a version receives traffic.
@@ -38,6 +42,9 @@ func (v versions) serves(version driver.Version) bool {
 }
 
 func (v versions) String() string {
+	if v.Partial {
+		return "a partial deployment"
+	}
 	text := v.Live.String()
 	if len(v.Beside) > 0 {
 		text += fmt.Sprintf(" with canary %s at %d%%", v.Beside, v.Weight)
@@ -166,16 +173,6 @@ func (m *envState) endAttempt(id string, now *versions, result events.Result) er
 		a.Result = &result
 	}
 	return m.save()
-}
-
-// previousUnknown reports whether an artifact was deployed over an unknown version.
-func (m *envState) previousUnknown(artifact string) bool {
-	for _, a := range slices.Backward(m.Attempts) {
-		if a.Want.Live.Has(artifact) {
-			return a.Was == nil
-		}
-	}
-	return false
 }
 
 // hadFile reports whether an attempt fetched an artifact from the artifact store.

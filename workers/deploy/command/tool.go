@@ -61,12 +61,14 @@ type commandInput struct {
 // commandOutput is the JSON that a command may print as its last line.
 type commandOutput struct {
 	versions
-	Known     bool            `json:"-"`         // whether the output names an artifact
-	Artifacts json.RawMessage `json:"artifacts"` // artifacts by name; decoded by parseOutput
-	Previous  *driver.Version `json:"previous"`
-	URL       string          `json:"url"`
-	Instances int             `json:"instances"`
-	Changed   *bool           `json:"changed"` // false if the command failed before it changed anything
+	Known      bool            `json:"-"`         // whether the output names an artifact
+	Unknown    bool            `json:"unknown"`   // status cannot tell what is deployed
+	HasPartial bool            `json:"-"`         // whether the output has the key "partial", even if it is false
+	Artifacts  json.RawMessage `json:"artifacts"` // artifacts by name; decoded by parseOutput
+	Previous   *driver.Version `json:"previous"`
+	URL        string          `json:"url"`
+	Instances  int             `json:"instances"`
+	Changed    *bool           `json:"changed"` // false if the command failed before it changed anything
 }
 
 // tool runs a target's commands for one task.
@@ -227,5 +229,6 @@ func parseOutput(object map[string]any, named bool) (s commandOutput, err error)
 	if _, ok := object["artifacts"].(map[string]any); ok && json.Unmarshal(s.Artifacts, &byName) == nil && (!s.Known || named && len(byName) > 0) {
 		s.Live, s.Known = byName, true
 	}
+	_, s.HasPartial = object["partial"]
 	return s, err
 }

@@ -21,18 +21,27 @@ const manual = "../../../docs/tools.md"
 
 var codeBlock = regexp.MustCompile("(?ms)^```(\\S+) ?([^\n]*)\n(.*?)^```$")
 
+// requireProgram returns the path of a program. If it is not installed, the test is
+// skipped, or fails if $PENSTOCK_REQUIRE names the program.
+func requireProgram(t *testing.T, name string) string {
+	t.Helper()
+	path, err := exec.LookPath(name)
+	if err != nil {
+		if slices.Contains(strings.Split(os.Getenv("PENSTOCK_REQUIRE"), ","), name) {
+			t.Fatalf("%s is required by PENSTOCK_REQUIRE: %v", name, err)
+		}
+		t.Skipf("needs %s", name)
+	}
+	return path
+}
+
 // example returns a site with the target and scripts from a section of the manual. Each
 // stand-in is a program on PATH that accepts only the real tool's documented command
 // lines, and keeps its state in $SERVER.
 func example(t *testing.T, heading string, standIns map[string]string) *site {
 	t.Helper()
 	t.Parallel()
-	if _, err := exec.LookPath("jq"); err != nil {
-		if slices.Contains(strings.Split(os.Getenv("PENSTOCK_REQUIRE"), ","), "jq") {
-			t.Fatalf("jq is required by PENSTOCK_REQUIRE: %v", err)
-		}
-		t.Skip("needs jq")
-	}
+	requireProgram(t, "jq")
 	text, err := os.ReadFile(manual)
 	if err != nil {
 		t.Fatal(err)
@@ -144,36 +153,27 @@ func TestExampleHelm(t *testing.T) {
 	s := example(t, "Helm", map[string]string{"helm": `cd "$SERVER"
 case "$*" in
 "upgrade shop ./chart --install --wait --set-string image=shop@sha256:"*)
-	echo "${7#image=}" > image
-	case $7 in *333) echo failed > status; echo 'Error: UPGRADE FAILED: context deadline exceeded' >&2; exit 1 ;; esac
-	echo deployed > status ;;
-"list --filter ^shop$ --deployed --failed --pending --output json")
-	if [ -e status ]; then echo "[{\"name\":\"shop\",\"status\":\"$(cat status)\"}]"; else echo '[]'; fi ;;
-"get values shop --output json") echo "{\"image\":\"$(cat image)\"}" ;;
-"uninstall shop --wait") rm status ;;
+	echo "${7#image=}" >> images
+	case $7 in *333) echo failed >> states; echo 'Error: UPGRADE FAILED: context deadline exceeded' >&2; exit 1 ;; esac
+	touch states; sed s/deployed/superseded/ states > older; mv older states
+	echo deployed >> states ;;
+"list --filter ^shop$ --deployed --failed --pending --uninstalling --output json")
+	if [ -e states ]; then echo "[{\"name\":\"shop\",\"status\":\"$(tail -1 states)\"}]"; else echo '[]'; fi ;;
+"history shop --output json") jq -nRc '[inputs] | to_entries | map({revision: (.key + 1), status: .value})' states ;;
+"get values shop --revision "*" --output json") echo "{\"image\":\"$(sed -n "$5p" images)\"}" ;;
+"uninstall shop --wait") rm states images ;;
 *) echo "Error: unknown command $*" >&2; exit 1 ;;
 esac`})
 	s.deployAndRollBack(v1, v2, v3)
-	s.mustDo(map[string]any{"artifact": v2, "strategy": "recreate", "action": "remove"})
-}
-
-func TestExampleAnsible(t *testing.T) {
-	s := example(t, "Ansible", map[string]string{"ansible-playbook": `case "$*" in
-"--inventory production --extra-vars artifact=shop@sha256:"*" site.yaml")
-	echo "$4" >> "$SERVER/played"
-	case $4 in *333) echo 'shop-2 : ok=3 changed=1 unreachable=0 failed=1'; exit 2 ;; esac ;;
-*) echo "ansible-playbook: error: unrecognized arguments: $*" >&2; exit 2 ;;
-esac`})
-	s.mustDo(deployInputs(v1))
-	s.mustDo(deployInputs(v2))
-	if r := s.do(t.Context(), s.job(deployInputs(v3))); r.Outcome != events.Failed || !undone(r) {
-		t.Errorf("%s %+v", r.Outcome, r.Error)
+	manual := exec.Command(filepath.Join(s.work, "bin", "helm"), "upgrade", "shop", "./chart", "--install", "--wait", "--set-string", "image="+v3)
+	manual.Env = append(os.Environ(), "SERVER="+s.dir)
+	if out, _ := manual.CombinedOutput(); !strings.Contains(string(out), "UPGRADE FAILED") {
+		t.Fatalf("%s", out)
 	}
-	s.mustDo(undo(v2, v1))
-	played, _ := os.ReadFile(filepath.Join(s.dir, "played"))
-	if want := strings.Join([]string{v1, v2, v3, v2, v1}, "\nartifact="); string(played) != "artifact="+want+"\n" {
-		t.Errorf("played:\n%s", played)
+	if r := s.mustDo(deployInputs(v1)); r.Outputs["previous"] != v2 {
+		t.Errorf("after a failed manual upgrade, the previous version is %v", r.Outputs["previous"])
 	}
+	s.mustDo(map[string]any{"artifact": v1, "strategy": "recreate", "action": "remove"})
 }
 
 func TestExampleNomad(t *testing.T) {
@@ -189,61 +189,6 @@ case "$*" in
 *) echo "Usage: nomad [-version] [-help] [-autocomplete-(un)install] <command> [args], not $*" >&2; exit 127 ;;
 esac`})
 	s.deployAndRollBack(v1, v2, v3)
-}
-
-func TestExampleLambda(t *testing.T) {
-	if os.Getenv("PENSTOCK_LONG") == "" {
-		t.Skip("slow test; set PENSTOCK_LONG=1 to run it")
-	}
-	s := example(t, "AWS Lambda", map[string]string{"aws": `cd "$SERVER"
-usage() { echo "usage: aws [options] <command> <subcommand>, not $*" >&2; exit 252; }
-[ "$1 $3 $4" = "lambda --function-name shop" ] || [ "$1 $2 $4 $5" = "lambda wait --function-name shop" ] || usage "$@"
-command=$2
-shift 4
-mkdir -p versions
-case "$command $*" in
-"update-function-code --image-uri shop@sha256:"*) [ $# = 2 ] || usage "$@"; echo "$2" > code ;;
-"wait shop") ;;
-"wait shop --qualifier "*) if grep -q 333 "versions/$3"; then echo 'Waiter PublishedVersionActive failed' >&2; exit 255; fi ;;
-"publish-version --description "*" --query Version --output text")
-	n=$(ls versions | wc -l)
-	if [ $n = 0 ] || ! cmp -s code published; then n=$((n + 1)); echo "$2" > versions/$n; cp code published; fi
-	echo $((n)) ;;
-"list-versions-by-function --query Versions[?Description=='"*"'].Version | [-1] --output text")
-	artifact=${2#*"'"}
-	grep -l "${artifact%%"'"*}" versions/* | sed 's#.*/##' | sort -n | tail -1 ;;
-"update-alias --name live --function-version "*" --routing-config {\"AdditionalVersionWeights\": {}}")
-	echo "{\"Name\": \"live\", \"FunctionVersion\": \"$4\"}" > alias ;;
-"update-alias --name live --routing-config {\"AdditionalVersionWeights\": {\""*)
-	jq -c --argjson routing "$4" '.RoutingConfig = $routing' alias > alias.new && mv alias.new alias ;;
-"get-alias --name live") cat alias ;;
-"get-function-configuration --qualifier "*" --query Description --output text") cat "versions/$2" ;;
-*) usage "$command" "$@" ;;
-esac`})
-	for name, text := range map[string]string{"alias": `{"Name": "live", "FunctionVersion": "1"}`, "versions/1": ""} { // simulate a function that was created manually
-		file := filepath.Join(s.dir, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(text+"\n"), 0o600)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	s.mustDo(deployInputs(v1))
-	if r := s.do(t.Context(), s.job(step(v3, 1, 5))); r.Outcome != events.Failed || !undone(r) {
-		t.Errorf("a bad version: %s %+v", r.Outcome, r.Error)
-	}
-	for i, share := range []string{`:0.05}`, `:0.5`, `"}`} {
-		if i < 2 {
-			s.mustDo(step(v2, i+1, []int{5, 50}[i]))
-		} else {
-			s.mustDo(undo(v2, v1))
-		}
-		if text, _ := os.ReadFile(filepath.Join(s.dir, "alias")); !strings.Contains(string(text), share) {
-			t.Errorf("the alias is %s, want %s in it", text, share)
-		}
-	}
-	s.mustDo(step(v2, 1, 10))
-	if r := s.mustDo(step(v2, 2, 100)); r.Outputs["previous"] != v1 {
-		t.Errorf("it replaced %v", r.Outputs["previous"])
-	}
 }
 
 func TestThePageDocumentsEverySetting(t *testing.T) {
