@@ -310,7 +310,7 @@ func newTargetDrivers(dir, legacyDir string, commandsDisabled bool) *targetDrive
 		local:            local.New(local.Options{Dir: dir, Before: legacyDir, Greeted: true}),
 		docker:           docker.New(docker.Options{Dir: filepath.Join(dir, ".docker")}), // the leading dot avoids a clash with environment names
 		command:          tools.New(tools.Options{Dir: filepath.Join(dir, ".command")}),
-		git:              gitops.New(gitops.Options{Dir: filepath.Join(dir, ".gitops"), Edit: parse.Replace, Commands: !commandsDisabled}),
+		git:              gitops.New(gitops.Options{Dir: filepath.Join(dir, ".gitops"), Edit: parse.Replace, AddKey: parse.AddKey, RemoveKey: parse.RemoveKey, Commands: !commandsDisabled}),
 		kube:             kubernetes.New(kubernetes.Options{Dir: filepath.Join(dir, ".kubernetes")}),
 	}
 }

@@ -20,7 +20,7 @@ import (
 // repository.
 type change struct {
 	config
-	editYAML  func(file []byte, path string, change func(value string) (string, error)) ([]byte, error) // see Options
+	options   Options
 	client    *http.Client
 	engine    events.ServerInfo
 	request   deploy.Request
@@ -28,6 +28,9 @@ type change struct {
 	branch    *gitsrc.Branch
 	locations []place // the values that the deployment sets
 	kept      []place // the values that the deployment leaves unchanged
+	// baselines holds the ambiguous responses of live URLs from before the commit, by
+	// location name; see recordBaselines.
+	baselines map[string]liveBaseline
 }
 
 // Deploy implements driver.Environment. It ends with the new value on the branch and
@@ -38,10 +41,14 @@ func (x *change) Deploy(ctx context.Context) events.Result {
 	if err == nil {
 		err = x.checkImages(ctx)
 	}
+	if err == nil {
+		to = x.planKept(ctx, to)
+		err = x.recordBaselines(ctx, to)
+	}
 	if err != nil {
 		return driver.Untouched(ctx, err)
 	}
-	m, err := x.applyValues(ctx, x.newRecord(), x.planKept(ctx, to))
+	m, err := x.applyValues(ctx, x.newRecord(), to)
 	return x.resultFor(ctx, m, err)
 }
 
@@ -85,7 +92,7 @@ func (x *change) checkImages(ctx context.Context) error {
 // fileList lists the files of the deployment, for messages.
 func (x *change) fileList() string {
 	var names []string
-	for _, p := range x.locations {
+	for _, p := range x.editedLocations() {
 		names = append(names, p.File)
 	}
 	slices.Sort(names)
@@ -154,10 +161,10 @@ func (x *change) revert(ctx context.Context, m commitRecord) error {
 	over := x.newRecord()
 	over.Artifact, over.Version, over.Reverts = "", nil, m.Commit
 	_, err := x.applyValues(ctx, over, func(p place, _, is string) (string, error) {
-		if is != m.Now[p.name] {
+		if now, ok := m.Now[p.key()]; is != now || !ok && p.extra {
 			return is, nil
 		}
-		return m.Was[p.name], nil
+		return m.Was[p.key()], nil
 	})
 	return err
 }

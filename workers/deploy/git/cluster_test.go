@@ -79,7 +79,7 @@ func newCluster(t *testing.T, files map[string]string, initArgs ...string) *clus
 
 // restart simulates a restart of the worker.
 func (c *cluster) restart() {
-	c.driver = git.New(git.Options{Dir: c.memory, Edit: parse.Replace, Commands: true})
+	c.driver = git.New(git.Options{Dir: c.memory, Edit: parse.Replace, AddKey: parse.AddKey, RemoveKey: parse.RemoveKey, Commands: true})
 	c.driver.Greet(events.ServerInfo{Installation: "acme", HTTP: "https://penstock.acme.example"})
 }
 

@@ -19,7 +19,7 @@ func TestTheExamplesDeploy(t *testing.T) {
 		t.Fatal(err)
 	}
 	found := regexp.MustCompile("(?ms)^```yaml\n(.*?)^```$").FindAllStringSubmatch(string(text), -1)
-	if len(found) != 5 {
+	if len(found) != 6 {
 		t.Fatalf("%d examples", len(found))
 	}
 	for _, example := range found {
@@ -37,7 +37,7 @@ func TestTheExamplesDeploy(t *testing.T) {
 					f.onPoll, c = f.mergeAsIs, f.cluster
 					target["repository"], m["forge"] = f.address+"/acme/clusters.git", "github"
 				} else {
-					c = newCluster(t, map[string]string{file: kustomization, "shop/values.yaml": "image: {repository: shop, tag: '1'}\n"})
+					c = newCluster(t, map[string]string{file: kustomization, "shop/values.yaml": "image: {repository: shop, tag: '1'}\n", "shop/Chart.yaml": "appVersion: '1'\n"})
 					target["repository"] = "file://" + c.bare
 				}
 				c.target = target

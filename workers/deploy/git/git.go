@@ -29,6 +29,10 @@ type Options struct {
 	// Edit returns the YAML file with each value at path replaced by change, and nothing
 	// else modified. parse.Replace implements it. Required.
 	Edit func(file []byte, path string, change func(value string) (string, error)) ([]byte, error)
+	// AddKey and RemoveKey add and remove the last key of path. The functions of the same
+	// names in package parse implement them. Without both, a missing key is an error.
+	AddKey    func(file []byte, path, value string) ([]byte, error)
+	RemoveKey func(file []byte, path string) ([]byte, error)
 	// Dir is the directory that records the deployed environments, which Targets
 	// reports. If Dir is empty, environments are not tracked.
 	Dir string
@@ -60,7 +64,7 @@ func New(opt Options) *Driver {
 			}
 			t.To.Progress("fetching " + cmp.Or(c.File, "the branch"))
 			branch, err := gitsrc.OpenBranch(ctx, gitsrc.Request{Repository: c.Repository, Branch: c.Branch, Dir: filepath.Join(t.Job.Dir, "branch"), Note: t.Job.Note})
-			return &change{config: c, editYAML: opt.Edit, client: client, engine: t.Engine, request: t.Request, to: t.To, branch: branch, locations: c.locationsOf(t.Request), kept: c.keptLocations(t.Request)}, err
+			return &change{config: c, options: opt, client: client, engine: t.Engine, request: t.Request, to: t.To, branch: branch, locations: c.locationsOf(t.Request), kept: c.keptLocations(t.Request)}, err
 		},
 	})}
 }

@@ -18,7 +18,7 @@ func (x *change) planKept(ctx context.Context, to setter) setter {
 		is, err := x.currentValue(ctx, p)
 		switch {
 		case err != nil:
-		case is == "":
+		case is == "", is == absent:
 			x.locations = append(x.locations, p)
 		default:
 			if is, err = x.resolveArtifact(ctx, p, is); err == nil {
@@ -33,28 +33,28 @@ func (x *change) planKept(ctx context.Context, to setter) setter {
 		switch {
 		case !slices.Contains(x.request.Keep, p.name):
 			return to(p, path, is)
-		case is != "":
+		case is != "" && is != absent:
 			return is, nil
 		case p.Value != "":
-			return x.lastValue(ctx, p)
+			return x.lastValue(ctx, p, is)
 		}
 		if value, err := x.valueOf(p, path, is); err == nil {
 			return value, nil
 		}
-		return x.lastValue(ctx, p) // an empty value does not show whether to write a digest or an image, so reuse the last value
+		return x.lastValue(ctx, p, is) // an empty value does not show whether to write a digest or an image, so reuse the last value
 	}
 }
 
 // lastValue returns the value that was written when the location's artifact was last
-// deployed, or "" if it never was.
-func (x *change) lastValue(ctx context.Context, p place) (string, error) {
+// deployed, or fallback if it never was.
+func (x *change) lastValue(ctx context.Context, p place, fallback string) (string, error) {
 	all, err := x.readRecords(ctx, time.Time{})
 	for _, m := range all {
 		if driver.Same(m.Version[p.name], p.artifact) {
 			return m.Now[p.name], nil
 		}
 	}
-	return "", err
+	return fallback, err
 }
 
 // checkKept returns an error if the edited files change the value of an artifact
@@ -66,7 +66,7 @@ func (x *change) checkKept(ctx context.Context, files map[string][]byte) error {
 		if !edited {
 			continue
 		}
-		if was, err := x.currentValue(ctx, p); err == nil && was != "" {
+		if was, err := x.currentValue(ctx, p); err == nil && was != "" && was != absent {
 			if _, is, _, err := x.setValue(file, p, keepValue); err != nil || is != was {
 				return p.noValueError("another artifact sets the same value")
 			}

@@ -85,12 +85,14 @@ func (x *change) newProbe(ctx context.Context, p place, value, commit string) (f
 	variables := x.variables(p, value)
 	variables["PENSTOCK_COMMIT"] = commit
 	if p.Live.URL != "" {
-		usual := "$PENSTOCK_DIGEST"
-		if p.Value != "" {
-			usual = "$PENSTOCK_VALUE"
-		}
-		want, err := driver.Expand(cmp.Or(p.Live.Contains, usual), variables)
-		return func(ctx context.Context) error { return x.probeURL(ctx, p.Live.URL, want) }, err
+		want, err := x.expectedText(p, value, commit)
+		return func(ctx context.Context) error {
+			body, err := x.fetchLiveURL(ctx, p.Live.URL)
+			if err != nil {
+				return err
+			}
+			return x.baselines[p.name].check(body, want, p.Live.URL)
+		}, err
 	}
 	env, err := x.request.Job.Environ(ctx, x.Env)
 	if err != nil {
@@ -108,27 +110,25 @@ func (x *change) newProbe(ctx context.Context, p place, value, commit string) (f
 // maxResponseBytes limits how much of a response is read.
 const maxResponseBytes = 1 << 20
 
-// probeURL checks that address responds with 2xx and a body that contains want.
-func (x *change) probeURL(ctx context.Context, address, want string) error {
+// fetchLiveURL returns the body of a 2xx response from address.
+func (x *change) fetchLiveURL(ctx context.Context, address string) (string, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
-		return err
+		return "", err
 	}
 	res, err := x.client.Do(req)
 	if e, ok := errors.AsType[*url.Error](err); ok {
-		return fmt.Errorf("no response from %s: %w", req.URL.Host, e.Err)
+		return "", fmt.Errorf("no response from %s: %w", req.URL.Host, e.Err)
 	}
 	defer res.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(res.Body, maxResponseBytes))
 	switch {
 	case err != nil:
-		return fmt.Errorf("no response from %s: %w", req.URL.Host, err)
+		return "", fmt.Errorf("no response from %s: %w", req.URL.Host, err)
 	case res.StatusCode < 200 || res.StatusCode > 299:
-		return fmt.Errorf("%s returned %s", req.URL.Host, res.Status)
-	case !strings.Contains(string(body), want):
-		return fmt.Errorf("the response from %s does not contain %s", req.URL.Host, want)
+		return "", fmt.Errorf("%s returned %s", req.URL.Host, res.Status)
 	}
-	return nil
+	return string(body), nil
 }
 
 // probeCommand checks that the command exits with 0.

@@ -14,20 +14,25 @@ import (
 // plan returns the setter that writes the values of the requested deployment or
 // rollback.
 func (x *change) plan(ctx context.Context) (setter, error) {
-	switch {
-	case x.request.Undo == "":
+	if x.request.Undo == "" {
 		return x.planDeploy(ctx)
-	case len(x.Artifacts) > 0:
-		return x.planNamedUndo(ctx)
 	}
-	return x.planUndo(ctx)
+	planUndo := x.planUndo
+	if len(x.Artifacts) > 0 {
+		planUndo = x.planNamedUndo
+	}
+	to, err := planUndo(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return x.planExtraUndo(ctx, to)
 }
 
 // planDeploy returns a setter that sets every location to its artifact. If a
 // secondary artifact is unchanged and has a Value template, its current value is
 // kept, because the template may use variables that only an earlier deployment had.
 func (x *change) planDeploy(ctx context.Context) (setter, error) {
-	if len(x.locations) < 2 || !slices.ContainsFunc(x.locations, func(p place) bool { return p.Value != "" }) {
+	if len(x.locations) < 2 || !slices.ContainsFunc(x.editedLocations(), func(p place) bool { return p.Value != "" }) {
 		return x.valueOf, nil
 	}
 	all, err := x.readRecords(ctx, time.Time{})
@@ -68,11 +73,21 @@ func (x *change) planUndo(ctx context.Context) (setter, error) {
 		err = x.noCommitError()
 	}
 	return func(p place, _, is string) (string, error) {
+		if x.deployedByEarlierRun(all[i], p) {
+			return is, nil
+		}
 		if is != all[i].Now[""] && is != all[i].Was[""] {
 			return "", x.notOursError(p, is)
 		}
 		return all[i].Was[""], nil
 	}, err
+}
+
+// deployedByEarlierRun reports whether m is another run's deployment of the artifact
+// that a rollback restores. The deployment being undone then made no commit, and m must
+// not be reverted in its place.
+func (x *change) deployedByEarlierRun(m commitRecord, p place) bool {
+	return m.Run != x.request.Run && p.artifact != "" && driver.Same(m.Version[p.name], p.artifact)
 }
 
 // planNamedUndo returns a setter that rolls named artifacts back to the earlier

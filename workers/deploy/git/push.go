@@ -106,8 +106,8 @@ func (x *change) commit(ctx context.Context, m *commitRecord, to setter) (string
 // commitFiles creates a commit with the given files and the trailers of m, and logs
 // the values that it changes.
 func (x *change) commitFiles(ctx context.Context, m commitRecord, files map[string][]byte) (string, error) {
-	for _, p := range x.locations {
-		if was, now := m.Was[p.name], m.Now[p.name]; was != now {
+	for _, p := range x.editedLocations() {
+		if was, now := m.Was[p.key()], m.Now[p.key()]; was != now {
 			x.to.Note(fmt.Sprintf("%s: changing %s to %s", p.File, was, now))
 		}
 	}
@@ -118,25 +118,25 @@ func (x *change) commitFiles(ctx context.Context, m commitRecord, files map[stri
 // new values in m. It returns nil if all values are already set.
 func (x *change) editFiles(ctx context.Context, m *commitRecord, to setter) (changed map[string][]byte, err error) {
 	m.Was, m.Now = map[string]string{}, map[string]string{}
-	files := map[string][]byte{}
-	for _, p := range x.locations {
+	files, locations := map[string][]byte{}, x.editedLocations()
+	for _, p := range locations {
 		file, ok := files[p.File]
 		if !ok {
 			if file, err = x.branch.File(ctx, p.File); err != nil {
 				return nil, err
 			}
 		}
-		if file, m.Was[p.name], m.Now[p.name], err = x.setValue(file, p, to); err != nil {
+		if file, m.Was[p.key()], m.Now[p.key()], err = x.setValue(file, p, to); err != nil {
 			return nil, err
 		}
-		if m.Was[p.name] != m.Now[p.name] {
+		if m.Was[p.key()] != m.Now[p.key()] {
 			files[p.File], changed = file, files
 		}
 	}
-	for _, p := range x.locations {
-		if file, ok := files[p.File]; ok && len(x.locations) > 1 {
-			if _, is, _, err := x.setValue(file, p, keepValue); err == nil && is != m.Now[p.name] {
-				return nil, p.noValueError("another artifact sets the same value")
+	for _, p := range locations {
+		if file, ok := files[p.File]; ok && len(locations) > 1 {
+			if _, is, _, err := x.setValue(file, p, keepValue); err == nil && is != m.Now[p.key()] {
+				return nil, p.noValueError("another artifact sets the same value, or an entry of also does")
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package git
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -44,6 +45,10 @@ const (
 	// namedSuffix is appended to a trailer key for named artifacts. Such a trailer
 	// appears once per artifact, with the value name=value.
 	namedSuffix = "-Named"
+	// absentSuffix is appended to a trailer key to name a location whose key is not in
+	// the file. unnamedKey stands for the location without a name.
+	absentSuffix = "-Absent"
+	unnamedKey   = "."
 )
 
 // commitMessage returns the full commit message for a record.
@@ -71,7 +76,7 @@ func (x *change) commitMessage(m commitRecord) string {
 		lines = append(lines, strings.TrimSuffix(x.engine.HTTP, "/")+"/runs/"+url.PathEscape(m.Run), "")
 	}
 	for _, t := range [][2]string{{trailerEnvironment, r.Environment}, {trailerRun, m.Run}, {trailerTask, fmt.Sprintf("%s %d.%d %s", m.Task, m.Fence.Grant, m.Fence.Version, m.Installation)},
-		{trailerArtifact, m.Artifact}, {trailerWas, m.Was[""]}, {trailerNow, m.Now[""]}, {trailerReverts, m.Reverts}} {
+		{trailerArtifact, m.Artifact}, {trailerWas, storedValue(m.Was[""])}, {trailerNow, storedValue(m.Now[""])}, {trailerReverts, m.Reverts}} {
 		if t[1] != "" {
 			lines = append(lines, t[0]+": "+t[1])
 		}
@@ -80,11 +85,23 @@ func (x *change) commitMessage(m commitRecord) string {
 	return strings.Join(lines, "\n")
 }
 
-// namedTrailers returns one trailer line for the value of each named artifact.
+// storedValue returns a value as a trailer holds it. Earlier releases ignore
+// absentSuffix, so they restore a missing key as an empty one.
+func storedValue(value string) string {
+	if value == absent {
+		return ""
+	}
+	return value
+}
+
+// namedTrailers returns the trailer lines for the named and the absent values.
 func namedTrailers(trailer string, values map[string]string) (lines []string) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		if name != "" {
-			lines = append(lines, trailer+namedSuffix+": "+name+"="+values[name])
+			lines = append(lines, trailer+namedSuffix+": "+name+"="+storedValue(values[name]))
+		}
+		if values[name] == absent {
+			lines = append(lines, trailer+absentSuffix+": "+cmp.Or(name, unnamedKey))
 		}
 	}
 	return lines
@@ -94,7 +111,7 @@ func namedTrailers(trailer string, values map[string]string) (lines []string) {
 // location, or "".
 func recordedArtifact(marks []commitRecord, p place, value string) string {
 	for _, m := range marks {
-		if artifact := m.Version[p.name]; artifact != "" && m.Now[p.name] == value {
+		if artifact := m.Version[p.name]; artifact != "" && m.Now[p.key()] == value {
 			return artifact
 		}
 	}
@@ -112,10 +129,13 @@ func parseRecord(commit, message string) commitRecord {
 				name, value, _ := strings.Cut(value, "=")
 				named[trailer][name] = value
 			}
+			if trailer, ok := strings.CutSuffix(key, absentSuffix); ok && named[trailer] != nil {
+				named[trailer][strings.TrimPrefix(value, unnamedKey)] = absent
+			}
 		}
 	}
 	for trailer, values := range named {
-		if len(values) == 0 && at[trailer] != "" {
+		if (len(values) == 0 || trailer != trailerArtifact) && at[trailer] != "" {
 			values[""] = at[trailer]
 		}
 	}

@@ -25,6 +25,8 @@ type config struct {
 	File       string            `json:"file,omitempty"`
 	At         string            `json:"at,omitempty"`     // the YAML path of the value in File; see place
 	Value      string            `json:"value,omitempty"`  // the value to set, with variables; defaults to the digest or the image
+	Create     bool              `json:"create,omitempty"` // add the last key of At if it is missing
+	Also       []extraValue      `json:"also,omitempty"`   // further values that change with the artifact
 	Author     string            `json:"author,omitempty"` // the commit author, as "Name <address>"
 	URL        string            `json:"url,omitempty"`    // the application's URL
 	Live       *live             `json:"live,omitempty"`
@@ -103,9 +105,12 @@ func (c config) validate(r deploy.Request, commands bool) (errs []error) {
 			errs = append(errs, fmt.Errorf("mergeRequest.undo: invalid value %q; use %q, or omit it to open a merge request for rollbacks too", m.Undo, undoPush))
 		}
 	}
-	errs = append(errs, c.Live.validate("", commands))
+	errs = append(errs, c.Live.validate("", commands), c.locationFor("", "", "").validate(""))
+	if len(c.Artifacts) > 0 && len(c.Also) > 0 {
+		errs = append(errs, errors.New("also: with artifacts, list further values under the artifact that they belong to"))
+	}
 	for _, name := range slices.Sorted(maps.Keys(c.Artifacts)) {
-		errs = append(errs, c.Artifacts[name].Live.validate("artifacts."+name+".", commands))
+		errs = append(errs, c.Artifacts[name].Live.validate("artifacts."+name+".", commands), c.Artifacts[name].validate("artifacts."+name+"."))
 	}
 	return errs
 }
