@@ -18,7 +18,7 @@ func (x *change) planKept(ctx context.Context, to setter) setter {
 		is, err := x.currentValue(ctx, p)
 		switch {
 		case err != nil:
-		case is == "", is == absent:
+		case is == "":
 			x.locations = append(x.locations, p)
 		default:
 			if is, err = x.resolveArtifact(ctx, p, is); err == nil {
@@ -33,7 +33,7 @@ func (x *change) planKept(ctx context.Context, to setter) setter {
 		switch {
 		case !slices.Contains(x.request.Keep, p.name):
 			return to(p, path, is)
-		case is != "" && is != absent:
+		case is != "":
 			return is, nil
 		case p.Value != "":
 			return x.lastValue(ctx, p, is)
@@ -66,7 +66,7 @@ func (x *change) checkKept(ctx context.Context, files map[string][]byte) error {
 		if !edited {
 			continue
 		}
-		if was, err := x.currentValue(ctx, p); err == nil && was != "" && was != absent {
+		if was, err := x.currentValue(ctx, p); err == nil && was != "" {
 			if _, is, _, err := x.setValue(file, p, keepValue); err != nil || is != was {
 				return p.noValueError("another artifact sets the same value")
 			}

@@ -85,6 +85,15 @@ func TestKeptName_Values(t *testing.T) {
 	run(keeping("web", named(v1, v1)), "v3", "web: v1\nworker: v3")
 }
 
+func TestKeptName_RemovedDigestStaysRemoved(t *testing.T) {
+	const hotfix = "images:\n- {name: worker, newTag: hotfix}"
+	c := newCluster(t, map[string]string{file: kustomization, workerFile: hotfix + "\n"})
+	c.target["artifacts"] = map[string]any{"web": nil, "worker": map[string]any{"file": workerFile}}
+	if c.mustDo(keeping("worker", named(v1, workerImage("a")))); c.show(workerFile) != hotfix {
+		t.Error(c.show(workerFile))
+	}
+}
+
 func TestKeptName_SharedLocation(t *testing.T) {
 	c := newCluster(t, map[string]string{file: "image: shop:0\n"})
 	c.target["artifacts"] = map[string]any{"web": map[string]any{"at": "image"}, "worker": map[string]any{"at": "image"}}
