@@ -75,7 +75,7 @@ func SingleArtifact(kind string, settings map[string]any) bool {
 	case "docker":
 		return !hasSetting(settings, "services")
 	case "git": // without the "at" setting, each image has its own value in the file
-		return hasSetting(settings, "at") && !hasSetting(settings, "artifacts")
+		return (hasSetting(settings, "at") || hasSetting(settings, "render")) && !hasSetting(settings, "artifacts")
 	}
 	return false
 }

@@ -3,6 +3,9 @@ package gitsrc
 import (
 	"cmp"
 	"context"
+	"crypto/sha1"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -90,6 +93,25 @@ func (b *Branch) File(ctx context.Context, name string) ([]byte, error) {
 	}
 	text, err := b.git.run(ctx, "cat-file", "blob", f.blob)
 	return []byte(text), b.git.cloneError(err)
+}
+
+// Blob returns the content of a file version from the branch's history, given its
+// object ID.
+func (b *Branch) Blob(ctx context.Context, id string) ([]byte, error) {
+	if _, err := hex.DecodeString(id); err != nil || len(id) != len(b.Tip) {
+		return nil, &Error{Code: CodeNoSuchFile, Message: fmt.Sprintf("%q is not a Git object ID", id)}
+	}
+	text, err := b.git.run(ctx, "cat-file", "blob", id)
+	return []byte(text), b.git.cloneError(err)
+}
+
+// BlobID returns the object ID that a file with this content has in the repository.
+func (b *Branch) BlobID(content []byte) string {
+	object := append(fmt.Appendf(nil, "blob %d\x00", len(content)), content...)
+	if len(b.Tip) == 2*sha256.Size {
+		return fmt.Sprintf("%x", sha256.Sum256(object))
+	}
+	return fmt.Sprintf("%x", sha1.Sum(object))
 }
 
 // treeEntry describes a file in a commit.

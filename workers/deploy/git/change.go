@@ -31,6 +31,7 @@ type change struct {
 	// baselines holds the ambiguous responses of live URLs from before the commit, by
 	// location name; see recordBaselines.
 	baselines map[string]liveBaseline
+	rendered  []byte // the output of the render command, once it has run
 }
 
 // Deploy implements driver.Environment. It ends with the new value on the branch and

@@ -19,7 +19,7 @@ func TestTheExamplesDeploy(t *testing.T) {
 		t.Fatal(err)
 	}
 	found := regexp.MustCompile("(?ms)^```yaml\n(.*?)^```$").FindAllStringSubmatch(string(text), -1)
-	if len(found) != 6 {
+	if len(found) != 7 {
 		t.Fatalf("%d examples", len(found))
 	}
 	for _, example := range found {
@@ -51,6 +51,12 @@ func TestTheExamplesDeploy(t *testing.T) {
 					c.push(map[string]string{workerFile: "image: worker:0\n"})
 					with = named(v1, workerImage("a"))
 				}
+				if render, ok := target["render"].(map[string]any); ok {
+					c.push(map[string]string{"shop/production.yaml": ""})
+					c.git("branch", "rendered/production", "main")
+					render["repository"] = c.bare
+					with["env"] = map[string]any{"COMMIT": "main", "PATH": c.fakeProgram("helm", `[ "$1 $2 $3 $4" = "template shop chart --set-string" ] && echo "{kind: Pod, note: $5}"`) + ":" + os.Getenv("PATH")}
+				}
 				if live["command"] != nil {
 					with["env"] = map[string]any{"PATH": c.kubectl() + ":" + os.Getenv("PATH")}
 				}
@@ -63,15 +69,18 @@ func TestTheExamplesDeploy(t *testing.T) {
 // kubectl creates a fake kubectl program that accepts the command lines in the
 // manual, and returns the directory that contains it.
 func (c *cluster) kubectl() string {
-	dir := c.TempDir()
-	script := `#!/bin/sh
-case "$*" in
-"-n shop get deployment shop -o jsonpath={.spec.template.spec.containers[*].image}") git --git-dir '` + c.bare + `' show main:` + file + ` ;;
+	return c.fakeProgram("kubectl", `case "$*" in
+"-n shop get deployment shop -o jsonpath={.spec.template.spec.containers[*].image}") git --git-dir '`+c.bare+`' show main:`+file+` ;;
 "-n shop rollout status deployment shop --timeout=10s") ;;
 *) echo "unknown command $*" >&2; exit 1 ;;
 esac
-`
-	if err := os.WriteFile(filepath.Join(dir, "kubectl"), []byte(script), 0o700); err != nil {
+`)
+}
+
+// fakeProgram writes a shell script and returns the directory that contains it.
+func (c *cluster) fakeProgram(name, script string) string {
+	dir := c.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script), 0o700); err != nil {
 		c.Fatal(err)
 	}
 	return dir

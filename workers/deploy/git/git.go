@@ -106,6 +106,9 @@ func (x *change) currentValue(ctx context.Context, p place) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if x.Render != nil {
+		return x.branch.BlobID(file), nil
+	}
 	_, is, _, err := x.setValue(file, p, keepValue)
 	return is, err
 }
@@ -120,7 +123,7 @@ func (x *change) resolveArtifact(ctx context.Context, p place, value string) (st
 		return p.artifact, nil
 	}
 	since := x.historyStart()
-	if p.Value != "" || slices.Contains(x.request.Keep, p.name) { // search the whole history, because a much older deployment may have set the value
+	if p.Value != "" || x.Render != nil || slices.Contains(x.request.Keep, p.name) { // search the whole history, because a much older deployment may have set the value
 		since = time.Time{}
 	}
 	all, err := x.readRecords(ctx, since)

@@ -94,6 +94,13 @@ func (x *change) newProbe(ctx context.Context, p place, value, commit string) (f
 			return x.baselines[p.name].check(body, want, p.Live.URL)
 		}, err
 	}
+	env, err := x.commandEnv(ctx, variables)
+	return func(ctx context.Context) error { return x.probeCommand(ctx, p.Live.Command, proc.Env(env...)) }, err
+}
+
+// commandEnv returns the environment variables that a command of the target gets in
+// addition to those of the worker.
+func (x *change) commandEnv(ctx context.Context, variables map[string]string) ([]string, error) {
 	env, err := x.request.Job.Environ(ctx, x.Env)
 	if err != nil {
 		return nil, err
@@ -104,7 +111,7 @@ func (x *change) newProbe(ctx context.Context, p place, value, commit string) (f
 			env = append(env, name+"="+value)
 		}
 	}
-	return func(ctx context.Context) error { return x.probeCommand(ctx, p.Live.Command, proc.Env(env...)) }, nil
+	return env, nil
 }
 
 // maxResponseBytes limits how much of a response is read.

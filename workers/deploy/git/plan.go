@@ -32,6 +32,9 @@ func (x *change) plan(ctx context.Context) (setter, error) {
 // secondary artifact is unchanged and has a Value template, its current value is
 // kept, because the template may use variables that only an earlier deployment had.
 func (x *change) planDeploy(ctx context.Context) (setter, error) {
+	if x.Render != nil {
+		return x.planRender(ctx), nil
+	}
 	if len(x.locations) < 2 || !slices.ContainsFunc(x.editedLocations(), func(p place) bool { return p.Value != "" }) {
 		return x.valueOf, nil
 	}
@@ -56,7 +59,7 @@ func (x *change) noCommitError() error {
 // artifact.
 func (x *change) planUndo(ctx context.Context) (setter, error) {
 	r := x.request
-	if r.Artifact != "" && x.Value == "" {
+	if r.Artifact != "" && x.Value == "" && x.Render == nil {
 		return func(p place, path, was string) (string, error) {
 			switch is := p.artifactOf(was); {
 			case driver.Same(is, r.Artifact):

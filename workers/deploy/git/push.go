@@ -118,6 +118,9 @@ func (x *change) commitFiles(ctx context.Context, m commitRecord, files map[stri
 // new values in m. It returns nil if all values are already set.
 func (x *change) editFiles(ctx context.Context, m *commitRecord, to setter) (changed map[string][]byte, err error) {
 	m.Was, m.Now = map[string]string{}, map[string]string{}
+	if x.Render != nil {
+		return x.replaceFile(ctx, m, to)
+	}
 	files, locations := map[string][]byte{}, x.editedLocations()
 	for _, p := range locations {
 		file, ok := files[p.File]

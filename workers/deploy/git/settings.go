@@ -33,6 +33,8 @@ type config struct {
 	Env        map[string]string `json:"env,omitempty"` // variables for Value and Live
 	// Artifacts holds the location of each named artifact.
 	Artifacts map[string]place `json:"artifacts,omitempty"`
+	// Render replaces all of File with the output of a command.
+	Render *render `json:"render,omitempty"`
 	// MergeRequest makes commits go through merge requests instead of direct pushes.
 	MergeRequest *mergeRequest `json:"mergeRequest,omitempty"`
 
@@ -105,7 +107,7 @@ func (c config) validate(r deploy.Request, commands bool) (errs []error) {
 			errs = append(errs, fmt.Errorf("mergeRequest.undo: invalid value %q; use %q, or omit it to open a merge request for rollbacks too", m.Undo, undoPush))
 		}
 	}
-	errs = append(errs, c.Live.validate("", commands), c.locationFor("", "", "").validate(""))
+	errs = append(errs, c.Live.validate("", commands), c.locationFor("", "", "").validate(""), c.validateRender(commands))
 	if len(c.Artifacts) > 0 && len(c.Also) > 0 {
 		errs = append(errs, errors.New("also: with artifacts, list further values under the artifact that they belong to"))
 	}
