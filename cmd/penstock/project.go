@@ -41,10 +41,11 @@ type project struct {
 	LocalImage bool   // Image stays in the Docker engine instead of being pushed
 	Dockerfile bool   // the project has a Dockerfile
 
-	DockerTarget   bool   // the environments use the docker target
-	StagingPort    int    // host port of the docker target
-	ProductionPort int    // host port of the docker target
-	ContainerPort  string // set if the Dockerfile exposes several ports
+	DockerTarget   bool     // the environments use the docker target
+	StagingPort    int      // host port of the docker target
+	ProductionPort int      // host port of the docker target
+	ContainerPort  string   // set if the Dockerfile exposes several ports
+	Volumes        []string // for the Dockerfile's VOLUME paths, without the environment's prefix
 
 	Start   string   // shell command that starts the Python program
 	Install []string // pip arguments for the program's dependencies

@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 	"net"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -19,6 +20,7 @@ func (p *project) detectImage(dir, image string) error {
 	}
 	if p.Dockerfile {
 		p.ContainerPort = ambiguousContainerPort(in.readText("Dockerfile"))
+		p.Volumes = declaredVolumes(in.readText("Dockerfile"))
 		if p.Sort != "docker" {
 			p.About += ", with a Dockerfile"
 		}
@@ -61,6 +63,26 @@ func ambiguousContainerPort(dockerfile string) string {
 		return ""
 	}
 	return port
+}
+
+// volumePathPattern matches an absolute path without variables or special characters.
+var volumePathPattern = regexp.MustCompile(`^(/[A-Za-z0-9_.-]+)+/?$`)
+
+// declaredVolumes returns the VOLUME paths of a Dockerfile, each preceded by a volume
+// name and a colon, as in var-lib-shop:/var/lib/shop.
+func declaredVolumes(dockerfile string) (volumes []string) {
+	for line := range strings.Lines(strings.ReplaceAll(dockerfile, "\\\n", " ")) {
+		words := strings.Fields(strings.NewReplacer("[", " ", "]", " ", ",", " ", `"`, " ").Replace(line))
+		if len(words) == 0 || !strings.EqualFold(words[0], "volume") {
+			continue
+		}
+		for _, path := range words[1:] {
+			if volume := strings.ReplaceAll(strings.Trim(path, "/"), "/", "-") + ":" + path; volumePathPattern.MatchString(path) && !slices.Contains(volumes, volume) {
+				volumes = append(volumes, volume)
+			}
+		}
+	}
+	return volumes
 }
 
 // init chooses pairs of host ports from 10000 to 19999, below the ports that the

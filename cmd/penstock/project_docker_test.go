@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/penstock-cd/penstock/workflows/parse"
@@ -41,5 +42,12 @@ func TestDockerPorts(t *testing.T) {
 		"apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: cart}\nspec: {target: {docker: {port: 12000}}}\n")}})
 	if got := (&runningServer{catalog: set.Catalog()}).dockerPorts(); len(got) != 1 || !got[12000] {
 		t.Errorf("got %v, want port 12000", got)
+	}
+}
+
+func TestDeclaredVolumes(t *testing.T) {
+	got := declaredVolumes("FROM a\nVOLUME /data\nvolume [\"/var/lib/shop/\",\"/data\"]\nVOLUME $HOME\n# VOLUME /unused\n")
+	if want := "data:/data var-lib-shop:/var/lib/shop/"; strings.Join(got, " ") != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -97,6 +97,9 @@ func (x *step) retryBlockedReason(from string) string {
 	} else if why != "" {
 		return why + prefixIfSet("; ", x.newerDeploymentsText())
 	}
+	if why := x.missingPrerequisiteReason(from); why != "" {
+		return why
+	}
 	if err := x.checkInvariants(from, ""); err != nil {
 		return err.Error()
 	}

@@ -102,10 +102,10 @@ func (d *Driver) Down(ctx context.Context) error {
 }
 
 // removeContainer removes a container and waits until it is gone, even if another
-// client is removing it.
+// client is removing it. Its anonymous volumes stay, because they may hold data.
 func removeContainer(ctx context.Context, c *client.Client, id string) error {
 	for {
-		_, err := c.ContainerRemove(ctx, id, client.ContainerRemoveOptions{Force: true, RemoveVolumes: true})
+		_, err := c.ContainerRemove(ctx, id, client.ContainerRemoveOptions{Force: true})
 		if err == nil || cerrdefs.IsNotFound(err) {
 			return nil
 		}

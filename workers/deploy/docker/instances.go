@@ -138,7 +138,7 @@ func (h *containerRuntime) createContainer(ctx context.Context, r deploy.Release
 	if err != nil {
 		return "", err
 	}
-	config.Image, config.Cmd = ref, r.Settings.Args
+	config.Image = ref
 	maps.Copy(config.Labels, h.roleLabels(roleInstance))
 	maps.Copy(config.Labels, map[string]string{labelName: name, labelAttempt: r.Attempt, labelRun: r.Run, labelArtifact: r.Artifact, labelPort: strconv.Itoa(port)})
 	env := maps.Clone(r.Environ)
@@ -147,6 +147,7 @@ func (h *containerRuntime) createContainer(ctx context.Context, r deploy.Release
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		config.Env = append(config.Env, name+"="+env[name])
 	}
+	config.Cmd = host.ExpandArgs(r.Settings.Args, config.Env)
 	if len(r.Secrets) > 0 {
 		hostConfig.Binds = append(slices.Clone(hostConfig.Binds), h.secretsVolume()+":"+secretsDir+":ro,z,nocopy")
 	}

@@ -185,6 +185,11 @@ func (s *dockerHost) Bring(ctx context.Context, r deploy.Request, from workers.A
 	if err != nil {
 		return err
 	}
+	if _, img, err := s.findImage(ctx, s.engine, r.Artifact); err == nil && s.config.Compose.mainFile() == "" {
+		for _, path := range unmountedVolumes(img, s.config.Volumes) {
+			to.Progress(fmt.Sprintf("warning: the image declares VOLUME %s, so each container starts with an empty one; to keep its data, add NAME:%[1]s to the target's volumes", path))
+		}
+	}
 	_, err = s.engine.ImageTag(ctx, client.ImageTagOptions{Source: ref, Target: s.retentionTag(r.Artifact)}) // always retag, to mark the image as the newest
 	return err
 }

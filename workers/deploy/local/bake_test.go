@@ -21,7 +21,9 @@ func TestBaseline_Check(t *testing.T) {
 		margin int64
 		fails  bool
 	}{
-		{"too few requests", baseline{tally: tally{100, 0}}, tally{19, 19}, finalMargin, false},
+		{"too few requests", baseline{tally: tally{100, 0}}, tally{19, 18}, finalMargin, false},
+		{"few requests, and all fail", baseline{tally: tally{9, 0}}, tally{5, 5}, finalMargin, true},
+		{"few requests fail for both", baseline{tally: tally{9, 1}}, tally{5, 5}, finalMargin, false},
 		{"at the margin", baseline{tally: tally{100, 5}}, tally{20, 3}, finalMargin, false},
 		{"above the margin", baseline{tally: tally{100, 4}}, tally{20, 3}, finalMargin, true},
 		{"too early to tell", baseline{tally: tally{100, 0}}, tally{20, 10}, earlyMargin, false},

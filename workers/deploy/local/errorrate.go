@@ -10,10 +10,11 @@ import (
 // The rule that compares a new version's error rate with the old one's. It is
 // documented in docs/router.md.
 const (
-	minRequests      = 20  // for a rate to count
-	baselineRequests = 100 // the old version's most recent ones
-	finalMargin      = 10  // percentage points, at the end of the bake time
-	earlyMargin      = 50  // percentage points, before the end or without a baseline
+	minRequests       = 20  // for a rate to count
+	minBrokenRequests = 5   // if all of them fail
+	baselineRequests  = 100 // the old version's most recent ones
+	finalMargin       = 10  // percentage points, at the end of the bake time
+	earlyMargin       = 50  // percentage points, before the end or without a baseline
 )
 
 const codeErrorRate = "error_rate"
@@ -116,12 +117,14 @@ func (s *supervisor) liveBaseline() baseline {
 // percentage points above the baseline.
 func (b baseline) check(seen tally, margin int64) error {
 	old, comparison := b.tally, "the old version failed "+b.String()
+	// With little traffic, only a version that fails everything is clearly worse.
+	isBroken := margin == finalMargin && seen.requests >= minBrokenRequests && seen.errors == seen.requests && old.requests >= minBrokenRequests && old.errors*10 < old.requests
 	if old.requests < minRequests {
 		old, margin = tally{requests: 1}, earlyMargin
 		comparison = fmt.Sprintf("without an earlier error rate to compare with, the limit is %d%%", margin)
 	}
 	// The rates are cross-multiplied to avoid rounding.
-	if b.isDown || seen.requests < minRequests || 100*(seen.errors*old.requests-old.errors*seen.requests) <= margin*seen.requests*old.requests {
+	if b.isDown || !isBroken && (seen.requests < minRequests || 100*(seen.errors*old.requests-old.errors*seen.requests) <= margin*seen.requests*old.requests) {
 		return nil
 	}
 	return &deploy.Failure{Code: codeErrorRate, Message: fmt.Sprintf("the new version failed %s during the bake time; %s", seen, comparison)}

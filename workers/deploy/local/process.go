@@ -110,8 +110,9 @@ func (h *processes) Start(_ context.Context, r deploy.Release, name string, out 
 // concurrently may briefly hold a newly written file open.
 func (h *processes) spawn(p *process, r deploy.Release, out io.Writer) error {
 	for try := 0; ; try++ {
-		cmd := exec.Command(artifactPath(h.dir, r.Artifact), r.Settings.Args...)
-		cmd.Dir, cmd.Env = p.work, h.environ(r, p.port)
+		env := h.environ(r, p.port)
+		cmd := exec.Command(artifactPath(h.dir, r.Artifact), host.ExpandArgs(r.Settings.Args, env)...)
+		cmd.Dir, cmd.Env = p.work, env
 		cmd.Stdout, cmd.Stderr = out, out
 		cmd.WaitDelay = time.Second // a grandchild may keep the output open
 		cmd.SysProcAttr = instanceAttr()
