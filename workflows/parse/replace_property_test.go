@@ -1,15 +1,14 @@
 package parse
 
 import (
-	"encoding/json"
 	"fmt"
 	"reflect"
 	"strconv"
 	"strings"
 	"testing"
 
+	"go.yaml.in/yaml/v2"
 	"pgregory.net/rapid"
-	"sigs.k8s.io/yaml"
 )
 
 // yamlLayout generates a YAML file in a random style, and records the path of each of
@@ -92,14 +91,10 @@ func pathText(path []any) (text string) {
 	return text[1:]
 }
 
-// readLikeHelm decodes a file with the YAML library of Helm and Kubernetes. It returns
+// readLikeHelm decodes a file with the YAML 1.1 parser of Helm and Kubernetes. It returns
 // the document and the mapping that holds the last key of path.
-func readLikeHelm(t *rapid.T, file []byte, path []any) (doc any, parent map[string]any) {
-	text, err := yaml.YAMLToJSON(file)
-	if err == nil {
-		err = json.Unmarshal(text, &doc)
-	}
-	if err != nil {
+func readLikeHelm(t *rapid.T, file []byte, path []any) (doc any, parent map[any]any) {
+	if err := yaml.Unmarshal(file, &doc); err != nil {
 		t.Fatalf("%v\n%s", err, file)
 	}
 	at := doc
@@ -107,10 +102,18 @@ func readLikeHelm(t *rapid.T, file []byte, path []any) (doc any, parent map[stri
 		if i, ok := step.(int); ok {
 			at = at.([]any)[i]
 		} else {
-			at = at.(map[string]any)[step.(string)]
+			at = at.(map[any]any)[step.(string)]
 		}
 	}
-	return doc, at.(map[string]any)
+	return doc, at.(map[any]any)
+}
+
+// intAsFloat converts integers as Helm does, which passes values through JSON.
+func intAsFloat(value any) any {
+	if i, ok := value.(int); ok {
+		return float64(i)
+	}
+	return value
 }
 
 func TestReplace_ChangesExactlyOneValue(t *testing.T) {
@@ -127,7 +130,7 @@ func TestReplace_ChangesExactlyOneValue(t *testing.T) {
 		}
 		want, before := readLikeHelm(t, file, path)
 		got, after := readLikeHelm(t, edited, path)
-		if now := after[key]; old != value && now != value && (fmt.Sprint(now) != value || reflect.TypeOf(now) != reflect.TypeOf(before[key])) {
+		if now := intAsFloat(after[key]); old != value && now != value && (fmt.Sprint(now) != value || reflect.TypeOf(now) != reflect.TypeOf(intAsFloat(before[key]))) {
 			t.Fatalf("%q replaced %#v and is read as %#v", value, before[key], now)
 		}
 		if before[key] = after[key]; !reflect.DeepEqual(got, want) || strings.Count(string(edited), "note") != strings.Count(string(file), "note") {
