@@ -61,11 +61,19 @@ func (c *config) resolveCommitSource(with deploy.Settings) error {
 	return nil
 }
 
-// requestedCommit returns the commit that the target and the task's variables name.
-func (c *stackDeployment) requestedCommit() (string, error) {
+// commitVariables returns the variables that the commit setting can use.
+func (c *stackDeployment) commitVariables() map[string]string {
 	variables := c.request.Environ()
 	maps.Copy(variables, c.effectiveSettings(c.request).Env)
-	commit, err := driver.Expand(c.config.Commit, variables)
+	if once := c.request.Once; once != nil {
+		maps.Copy(variables, once.Env)
+	}
+	return variables
+}
+
+// requestedCommit returns the commit that the target and the task's variables name.
+func (c *stackDeployment) requestedCommit() (string, error) {
+	commit, err := driver.Expand(c.config.Commit, c.commitVariables())
 	if err == nil && !fullCommitPattern.MatchString(commit) {
 		err = invalidTargetf("commit: %q is not a full commit hash, which a rollback needs to find the same files; use the commit that the build returned", commit)
 	}
@@ -119,19 +127,33 @@ func (s *composeStack) checkOutCommit(ctx context.Context, commit string, keepEd
 	if commit == "" {
 		return nil, nil
 	}
-	defer func() {
-		_, isFailure := errors.AsType[*deploy.Failure](err)
-		_, isTaskError := errors.AsType[*events.TaskError](err)
-		if err != nil && !isFailure && !isTaskError && ctx.Err() == nil {
-			err = &deploy.Failure{Code: "checkout_failed", Message: fmt.Sprintf("cannot check out commit %.12s in %s: %v", commit, s.config.Directory, err)}
-		}
-	}()
+	defer func() { err = s.checkoutFailure(ctx, commit, err) }()
 	dir, err := openStackDirectory(s.config.Directory, s.envScope)
 	if err != nil {
 		return nil, err
 	}
 	defer dir.close()
-	if files, err = dir.readManifest(commit); errors.Is(err, fs.ErrNotExist) {
+	if files, err = s.loadCommit(ctx, dir, commit, to); err != nil {
+		return nil, err
+	}
+	to.Note(fmt.Sprintf("checking out commit %.12s in %s", commit, s.config.Directory))
+	return files, dir.checkOut(commit, files, keepEdits)
+}
+
+// checkoutFailure gives an error the code checkout_failed, unless it has a code.
+func (s *composeStack) checkoutFailure(ctx context.Context, commit string, err error) error {
+	_, isFailure := errors.AsType[*deploy.Failure](err)
+	_, isTaskError := errors.AsType[*events.TaskError](err)
+	if err == nil || isFailure || isTaskError || ctx.Err() != nil {
+		return err
+	}
+	return &deploy.Failure{Code: "checkout_failed", Message: fmt.Sprintf("cannot check out commit %.12s in %s: %v", commit, s.config.Directory, err)}
+}
+
+// loadCommit returns the files of a commit, and fetches them if they are not stored.
+func (s *composeStack) loadCommit(ctx context.Context, dir *stackDirectory, commit string, to deploy.Reporter) (manifest, error) {
+	files, err := dir.readManifest(commit)
+	if errors.Is(err, fs.ErrNotExist) {
 		to.Progress(fmt.Sprintf("fetching the Compose files of commit %.12s", commit))
 		files, err = fetchCommit(ctx, dir, s.config.Repository, commit)
 	}
@@ -142,8 +164,7 @@ func (s *composeStack) checkOutCommit(ctx context.Context, commit string, keepEd
 	if _, ok := files[filepath.ToSlash(main)]; err != nil || !ok {
 		return nil, invalidTargetf("commit %.12s has no file %s; set compose to the path of the Compose file in the repository", commit, main)
 	}
-	to.Note(fmt.Sprintf("checking out commit %.12s in %s", commit, s.config.Directory))
-	return files, dir.checkOut(commit, files, keepEdits)
+	return files, nil
 }
 
 func fetchCommit(ctx context.Context, dir *stackDirectory, repository, commit string) (manifest, error) {
@@ -228,12 +249,19 @@ func realPath(path string) string {
 // checkMountsAreLocal returns an error if a service on a remote Docker host mounts files
 // of the commit. Docker would mount an empty directory instead.
 func (c *stackDeployment) checkMountsAreLocal() error {
-	if host := c.endpoint.hostname(); host != loopback && host != "localhost" && host != "::1" {
-		for _, service := range slices.Sorted(maps.Keys(c.model.Services)) {
-			if c.mountedFilesDigest(service) != "" {
-				return invalidTargetf("service %s mounts files of the commit, which are on the worker's host and not on %s; run the worker on the Docker host, or put the files in the image", service, host)
-			}
+	for _, service := range slices.Sorted(maps.Keys(c.model.Services)) {
+		if err := c.checkMountIsLocal(service); err != nil && c.mountedFilesDigest(service) != "" {
+			return err
 		}
+	}
+	return nil
+}
+
+// checkMountIsLocal is like checkMountsAreLocal, for a service that is known to mount
+// files of the commit.
+func (c *stackDeployment) checkMountIsLocal(service string) error {
+	if host := c.endpoint.hostname(); host != loopback && host != "localhost" && host != "::1" {
+		return invalidTargetf("service %s mounts files of the commit, which are on the worker's host and not on %s; run the worker on the Docker host, or put the files in the image", service, host)
 	}
 	return nil
 }

@@ -25,6 +25,7 @@ type composeModel struct {
 	Name     string // the project name that Compose would choose
 	Services map[string]serviceModel
 	Volumes  map[string]volumeModel
+	Networks map[string]any
 	Configs  map[string]struct{ File string }
 	Secrets  map[string]struct{ File string }
 }

@@ -47,6 +47,9 @@ func (s *composeStack) RunOnce(ctx context.Context, r deploy.Request, from worke
 	}
 	service, image, err := c.prepareRun(ctx)
 	if err != nil {
+		if claimed, err := c.isClaimed(context.WithoutCancel(ctx)); err == nil && !claimed { // otherwise another worker's container may use them
+			c.removeStagedFiles()
+		}
 		return driver.Untouched(ctx, err)
 	}
 	if _, won, err := c.claim(ctx, true); err != nil {
@@ -86,19 +89,20 @@ func (c stackRun) prepareRun(ctx context.Context) (service, image string, err er
 	if err := c.checkTargetUnchanged(ctx); err != nil {
 		return "", "", err
 	}
-	if err := c.loadModel(ctx); err != nil {
+	live, err := c.liveServices(ctx)
+	if err != nil {
 		return "", "", err
 	}
 	service = cmp.Or(c.request.Once.Service, c.config.Service)
+	staged, err := c.selectRunFiles(ctx, live, service, len(attempts) > 0 && attempts[len(attempts)-1].operation == operationRemove)
+	if err != nil {
+		return "", "", err
+	}
 	if err := c.checkServicesExist(serviceSet{service: {}}); err != nil {
 		return "", "", err
 	}
 	if c.leaders[service] == "" {
 		return "", "", invalidTargetf("service %s does not run the application; choose one of: %s", service, strings.Join(slices.Sorted(maps.Keys(c.leaders)), ", "))
-	}
-	live, err := c.liveServices(ctx)
-	if err != nil {
-		return "", "", err
 	}
 	if image, err = c.selectImage(ctx, live[c.leaders[service]]); err != nil {
 		return "", "", err
@@ -109,10 +113,7 @@ func (c stackRun) prepareRun(ctx context.Context) (service, image string, err er
 			c.request.Artifacts[name] = c.request.Artifact
 		}
 	}
-	if err := c.selectProject(ctx, len(attempts) > 0 && attempts[len(attempts)-1].operation == operationRemove); err != nil {
-		return "", "", err
-	}
-	return service, image, c.startDependencies(ctx, service)
+	return service, image, c.startDependencies(ctx, service, staged)
 }
 
 // selectImage returns the image of the requested artifact, or else of the live one.
@@ -132,7 +133,7 @@ func (c stackRun) selectImage(ctx context.Context, live deployedService) (string
 // startDependencies starts the services that service depends on and that are not
 // running, such as the database before the first deployment. It skips those that get a
 // release, because Compose would start them with the image in the file.
-func (c stackRun) startDependencies(ctx context.Context, service string) (err error) {
+func (c stackRun) startDependencies(ctx context.Context, service string, staged *stagedCommit) (err error) {
 	if c.before, err = c.serviceContainers(ctx); err != nil {
 		return err
 	}
@@ -151,6 +152,11 @@ func (c stackRun) startDependencies(ctx context.Context, service string) (err er
 	})
 	if len(needed) == 0 {
 		return nil
+	}
+	for _, name := range needed {
+		if staged != nil && staged.changedMounts[name] != "" { // the service would outlive the copy
+			return staged.needsDeployment("changes %s, which service %s mounts, and that dependency is not running", staged.changedMounts[name], name)
+		}
 	}
 	c.reporter.Progress("starting " + strings.Join(needed, ", "))
 	if err := c.runCompose(ctx, c.request, append([]string{"up", "-d", "--no-deps", "--no-recreate"}, needed...)...); err != nil {
@@ -275,5 +281,9 @@ func (c stackRun) removeRunContainer(ctx context.Context, name string) error {
 	if _, err := c.engine.ContainerStop(ctx, name, client.ContainerStopOptions{}); err != nil && !cerrdefs.IsNotFound(err) {
 		return err
 	}
-	return removeContainer(ctx, c.engine, name)
+	if err := removeContainer(ctx, c.engine, name); err != nil {
+		return err
+	}
+	c.removeStagedFiles()
+	return nil
 }

@@ -135,6 +135,7 @@ func (c stackRun) stopAbandoned(ctx context.Context, record attemptRecord) error
 	earlier.request.Attempt, earlier.request.Fence = record.attempt, record.fence
 	run := stackRun{&earlier}
 	if _, err := c.engine.ContainerInspect(ctx, run.containerName(), client.ContainerInspectOptions{}); cerrdefs.IsNotFound(err) {
+		run.removeStagedFiles()
 		return nil
 	}
 	if _, err := run.recordResult(ctx, driver.ExitUnknown("stale_fence", "the container was removed because another run took the environment's lock")); err != nil {

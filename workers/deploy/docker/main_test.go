@@ -29,6 +29,14 @@ func TestMain(m *testing.M) {
 			os.Exit(Main(os.Args[3:]))
 		case "conform":
 			conformance.Main(os.Args[2:])
+		case "inspect": // appends its variables and the file /conf/app to /data/log
+			conf, _ := os.ReadFile("/conf/app")
+			line := os.Getenv("DB") + " " + os.Getenv("MODE") + " " + string(conf) + "\n"
+			earlier, _ := os.ReadFile("/data/log")
+			if os.WriteFile("/data/log", append(earlier, line...), 0o644) != nil {
+				os.Exit(1)
+			}
+			os.Exit(0)
 		case "dial":
 			dialStdio(os.Args[2])
 		case "careless":
