@@ -126,6 +126,27 @@ var (
 	errorMetricPattern      = regexp.MustCompile(`(?i)error|fail|exception|crash|5xx|5\.\.`)
 )
 
+// environmentLabelPattern matches a selector that seems to be limited to one environment.
+var environmentLabelPattern = regexp.MustCompile(`(?i)env|namespace|cluster|stage|region|deployment\.run`)
+
+// warnComparedSelector warns about a Prometheus selector of a comparison that yields no
+// counts, or those of other environments.
+func (k *docChecker) warnComparedSelector(path, text string, isHistogram bool, d *Deploy) {
+	name, labels, _ := strings.Cut(text, "{")
+	_, environment, isFlag := CutFlagPlace(d.Environment)
+	if !isFlag {
+		environment = d.Environment
+	}
+	switch {
+	case strings.ContainsAny(name, "(["):
+		k.warnAtKey(path, "not-a-selector", "remove functions such as rate and sum", "compare needs a plain series selector, so no sample is taken")
+	case isHistogram && strings.TrimSpace(name) != "" && !strings.HasSuffix(strings.TrimSpace(name), "_bucket"):
+		k.warnAtKey(path, "not-a-selector", "select the series whose name ends in _bucket", "compare: latency needs the buckets of a histogram, so no sample is taken")
+	case len(k.catalog.Environments) > 1 && !environmentLabelPattern.MatchString(labels) && !strings.Contains(labels, environment):
+		k.warnAtKey(path, "mixed-environments", `select the environment, as in {environment="${{ env.name }}"}`, "the query also counts the requests of this version in other environments")
+	}
+}
+
 // warnNoisyRatio warns about a rule that compares one sample with the baseline. If
 // the metric is a rate of rare events, chance alone makes such a rule fail.
 func (k *docChecker) warnNoisyRatio(path string, m *Metric) {

@@ -397,7 +397,11 @@ func (k *docChecker) checkBodyQueries(at string, b *Body) {
 	for i, m := range d.Analysis {
 		asked := indexPath(at+"."+b.Kind()+".analysis", i) + ".query"
 		k.warnNoisyRatio(indexPath(at+"."+b.Kind()+".analysis", i), m)
+		if text, ok := m.Query["prometheus"]; ok && m.Compare != "" {
+			k.warnComparedSelector(asked+".prometheus", text, m.Compare == CompareLatency, d)
+		}
 		if m.Total != "" {
+			k.warnComparedSelector(indexPath(at+"."+b.Kind()+".analysis", i)+".total", m.Total, false, d)
 			k.checkQueryPlaceholders(indexPath(at+"."+b.Kind()+".analysis", i)+".total", m.Total, known, true)
 		}
 		if figure, ok := m.Query["router"]; ok && m.Compare == "" && !slices.Contains(routerMetrics, figure) {

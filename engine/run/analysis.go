@@ -308,8 +308,12 @@ func (x *step) stopSamples(t *Task) {
 // metricText describes the samples of a metric, such as "metric errors failed at 0.07,
 // compared with 0.01 for the old version (3 failed samples; the limit is 2)".
 func (x *step) metricText(t *Task, m *workflows.Metric, seen *Metric) string {
-	if m.Compare != "" && seen.Last != sampleInconclusive && seen.Neither <= m.MayBeInconclusive() {
-		return render.Comparison(x.comparison(t, m))
+	if m.Compare != "" && seen.Last != sampleInconclusive {
+		text := render.Comparison(x.comparison(t, m))
+		if allowed := m.MayBeInconclusive(); seen.Neither > allowed && seen.Last != sampleFail {
+			text = fmt.Sprintf("metric %s could not be sampled %s, and the limit is %d (%s); otherwise, %s", m.Name, render.Count(seen.Neither, "time"), allowed, seen.Why, text)
+		}
+		return text
 	}
 	if len(seen.Samples) == 0 && seen.Last == "" {
 		return "metric " + m.Name + " has no samples"

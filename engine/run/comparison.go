@@ -30,9 +30,9 @@ func (x *step) recordComparison(t *Task, i int, outputs record.Values, now int64
 	m := x.deploySpec(t).Analysis[i]
 	seen := t.Roll.metricState(m)
 	decision := record.Decision{Rule: t.metricPath(i) + ".compare", Source: "compare: " + m.Compare, Of: "Workflow/" + x.s.Workflow}
-	test, counts, err := addSample(t.Roll.Tests[m.Name], m, outputs)
 	from := seen.Until
 	seen.Until = now - t.Roll.Began
+	test, counts, err := addSample(t.Roll.Tests[m.Name], m, outputs, seen.Until-from)
 	if err != nil {
 		seen.Last, seen.Why = sampleInconclusive, "the sample is invalid: "+err.Error()
 		decision.Error = seen.Why
@@ -47,7 +47,7 @@ func (x *step) recordComparison(t *Task, i int, outputs record.Values, now int64
 		t.Roll.Tests[m.Name], seen.Counts, seen.Ms = test, seen.Counts.Add(counts), seen.Ms+seen.Until-from
 	}
 	c := x.comparison(t, m)
-	switch seen.Last, seen.Why = sampleUndecided, ""; c.Verdict {
+	switch seen.Last = sampleUndecided; c.Verdict { // Why keeps the reason of the latest failed sample
 	case events.ComparisonRegression:
 		seen.Last = sampleFail
 		seen.Failed++
@@ -72,8 +72,8 @@ func estimateValues(test sequential.Test) map[string]any {
 
 var errNoCounts = errors.New("it has no counts; upgrade the worker that takes samples")
 
-// addSample returns the test after a sample, and the sample's counts.
-func addSample(test sequential.Test, m *workflows.Metric, outputs record.Values) (_ sequential.Test, c sequential.Counts, err error) {
+// addSample returns the test after a sample of ms milliseconds, and the sample's counts.
+func addSample(test sequential.Test, m *workflows.Metric, outputs record.Values, ms int64) (_ sequential.Test, c sequential.Counts, err error) {
 	if m.Compare == workflows.CompareErrors {
 		for name, count := range map[string]*int64{"total": &c.Total, "bad": &c.Bad, "baselineTotal": &c.OldTotal, "baselineBad": &c.OldBad} {
 			var ok bool
@@ -91,7 +91,7 @@ func addSample(test sequential.Test, m *workflows.Metric, outputs record.Values)
 		return test, c, errNoCounts
 	}
 	h := sequential.Histogram{Bounds: bounds, New: newer, Old: older}
-	test, err = test.AddLatency(h)
+	test, err = test.AddLatency(h, ms)
 	return test, h.Counts(), err
 }
 

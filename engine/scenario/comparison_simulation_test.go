@@ -45,6 +45,7 @@ type trafficModel struct {
 	latencyFactor        float64
 	sharedErrorRate      float64 // added to both versions
 	retries              int     // failing requests of one client, routed by weight
+	slowShare            float64 // of the new version's requests, which take 2 seconds
 	pauseChance          float64 // that an instance, which has 10% of the traffic, stalls for a second
 }
 
@@ -95,6 +96,13 @@ func (m trafficModel) draw(r *rand.Rand, weight int, bounds []any) (errors, late
 	errors = &workflows.TaskAnswer{Outputs: map[string]any{"total": total + retries, "bad": bad + retries, "baselineTotal": all - total + oldRetries, "baselineBad": oldBad + oldRetries}}
 	latency = &workflows.TaskAnswer{Outputs: map[string]any{"bounds": bounds,
 		"buckets": drawLatency(r, bounds, total-bad, m.median*m.latencyFactor, m.sigma), "baselineBuckets": drawLatency(r, bounds, all-total-oldBad, m.median, m.sigma)}}
+	if slow := drawBinomial(r, total-bad, m.slowShare); slow > 0 {
+		buckets := drawLatency(r, bounds, total-bad-slow, m.median*m.latencyFactor, m.sigma)
+		for i, n := range drawLatency(r, bounds, slow, 2, 0.05) {
+			buckets[i] = buckets[i].(int64) + n.(int64)
+		}
+		latency.Outputs["buckets"] = buckets
+	}
 	for instance := range 10 {
 		if r.Float64() < m.pauseChance {
 			buckets := latency.Outputs[map[bool]string{true: "buckets", false: "baselineBuckets"}[instance*10 < weight]].([]any)
@@ -158,6 +166,10 @@ func TestComparison_ErrorRates(t *testing.T) {
 			vary: func(_ int, m *trafficModel) { m.latencyFactor, m.sigma = 1.5, 1 }},
 		{name: "50% higher latency, default Prometheus buckets", perSecond: 20, errorRate: .005, coarse: true, rollback: [2]float64{95, 100}, promote: [2]float64{0, 5},
 			vary: func(_ int, m *trafficModel) { m.latencyFactor = 1.5 }},
+		{name: "20% of requests take 2 s, at a weight of 50%", perSecond: 20, errorRate: .005, weights: []int{50}, rollback: [2]float64{99, 100},
+			vary: func(_ int, m *trafficModel) { m.slowShare = 0.2 }},
+		{name: "2% of requests take 2 s", perSecond: 200, errorRate: .001, rollback: [2]float64{95, 100}, promote: [2]float64{0, 5},
+			vary: func(_ int, m *trafficModel) { m.slowShare = 0.02 }},
 		{name: "10% higher latency", perSecond: 2000, errorRate: .001, rollback: [2]float64{0, 1}, promote: [2]float64{97, 100},
 			vary: func(_ int, m *trafficModel) { m.latencyFactor = 1.1 }},
 		{name: "identical", perSecond: 2, errorRate: .005, rollback: [2]float64{0, 1}},

@@ -24,8 +24,12 @@ func (s *prometheusServer) checkAbsent(ctx context.Context, bad, total selector,
 			probe = append(probe, m)
 		case codes != nil && !slices.ContainsFunc(codes, accepts):
 			return kind.Fail(codeInput, `%s in %s matches no HTTP status like %q; use a pattern such as %s=~"5.."`, m, bad.text, totals[0].labels[m.label], m.label)
-		case !accepts(""):
-			probe = append(probe, matcher{m.label, "!=", ""})
+		case codes != nil || slices.Contains(total.matchers, m): // the status is valid, or the matcher selects the version
+			if !accepts("") {
+				probe = append(probe, matcher{m.label, "!=", ""})
+			}
+		default: // only a series of any version shows that the value is spelled correctly
+			probe = append(probe, m)
 		}
 	}
 	text := formatSelector(probe)
@@ -34,7 +38,7 @@ func (s *prometheusServer) checkAbsent(ctx context.Context, bad, total selector,
 			return err
 		}
 	}
-	return kind.Fail(codeNoData, "no Prometheus series matches %s, or even %s; check the metric and label names, or initialize the counter to 0 in the application", bad.text, text)
+	return kind.Fail(codeNoData, "no Prometheus series matches %s, or even %s; check the metric and label names and values, or initialize the counter to 0 in the application", bad.text, text)
 }
 
 var statusPattern, statusClassPattern = regexp.MustCompile(`^[1-5]\d\d$`), regexp.MustCompile(`^[1-5]xx$`)

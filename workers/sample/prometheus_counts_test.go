@@ -138,12 +138,13 @@ func TestPrometheus_CountsFromARealServer(t *testing.T) {
 	}
 	poll(func() (bool, any) { r := take(compareErrors, bad, all, nil); return r.Error == nil, r.Error })
 	for query, want := range map[string]string{
-		strings.Replace(bad, "requests", "reqests", 1): "check the metric and label names",
-		strings.Replace(bad, "code", "status", 1):      "check the metric and label names",
-		strings.Replace(bad, `}}"`, `}}x"`, 1):         "check the metric and label names",
-		strings.Replace(bad, "=~", "=", 1):             "matches no HTTP status",
-		`requests_total{code="500"}`:                   "is the same for the new and the old version",
-		"sum(" + bad + ")":                             "not a series selector",
+		strings.Replace(bad, "requests", "reqests", 1):  "check the metric and label names",
+		strings.Replace(bad, "code", "status", 1):       "check the metric and label names",
+		strings.Replace(bad, `}}"`, `}}x"`, 1):          "check the metric and label names",
+		strings.Replace(bad, "code", `job="x",code`, 1): "check the metric and label names",
+		strings.Replace(bad, "=~", "=", 1):              "matches no HTTP status",
+		`requests_total{code="500"}`:                    "is the same for the new and the old version",
+		"sum(" + bad + ")":                              "not a series selector",
 	} {
 		checkResult(t, take(compareErrors, query, all, nil), 0, nil, want)
 	}

@@ -3,7 +3,7 @@ package sequential
 import "math"
 
 // Estimate is a statistic of both versions over all samples. Estimates explain a
-// finding to users and have no part in it.
+// finding to users, and never cause a rollback.
 type Estimate struct {
 	Percentile int     // of the latency; 0 for the error rate
 	New, Old   float64 // a share of the requests, or seconds

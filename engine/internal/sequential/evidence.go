@@ -45,8 +45,7 @@ const (
 // of the components is a nonnegative supermartingale that starts at no more than 1, so
 // by Ville's inequality it ever reaches 1/α with a probability of at most α.
 type evidence struct {
-	Samples int       `json:"n,omitempty"`      // those with bad events
-	Capped  int       `json:"capped,omitempty"` // samples that reached the limit of update
+	Samples int       `json:"n,omitempty"` // those with bad events
 	Ratios  []float64 `json:"ratios,omitempty"`
 }
 
@@ -56,7 +55,7 @@ func (e evidence) update(c Counts, factors []float64, limit float64) evidence {
 	if c.Total == 0 || c.OldTotal == 0 || c.Bad+c.OldBad == 0 {
 		return e
 	}
-	next := evidence{e.Samples + 1, e.Capped, make([]float64, len(factors))}
+	next := evidence{e.Samples + 1, make([]float64, len(factors))}
 	copy(next.Ratios, e.Ratios)
 	start := firstStartWeight
 	if n := float64(e.Samples); n > 0 {
@@ -67,10 +66,7 @@ func (e evidence) update(c Counts, factors []float64, limit float64) evidence {
 	bad, all := c.Bad/scale, (c.Bad+c.OldBad)/scale
 	for i, factor := range factors {
 		ratio, _ := new(big.Float).Quo(power(factor, bad), power(float64((factor-1)*share)+1, all)).Float64()
-		if ratio >= limit {
-			ratio, next.Capped = limit, e.Capped+1
-		}
-		next.Ratios[i] = min((next.Ratios[i]+start)*ratio, maxEvidence)
+		next.Ratios[i] = min((next.Ratios[i]+start)*min(ratio, limit), maxEvidence)
 	}
 	return next
 }

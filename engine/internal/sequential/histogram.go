@@ -56,24 +56,43 @@ func sum(counts []int64) (total int64) {
 	return total
 }
 
-// slowCounts turns the histogram into counts of slow requests, for thresholds from the
-// body of the distribution to its tail. Each threshold is the lowest bound that leaves
-// at most a given number of all requests above it. It does not depend on which version
-// a request belongs to, which would bias the test.
+// bodyThresholds is the number of thresholds that detect a shift of all requests.
+const bodyThresholds = 2
+
+// tailMultiples are the thresholds that detect a slowdown of some requests, as
+// multiples of the median.
+var tailMultiples = []float64{1.5, 3, 6, 12, 24, 96}
+
+// slowCounts turns the histogram into counts of slow requests, first for the body
+// thresholds and then for the tail. The thresholds come from both versions' requests
+// together. Taking them from one version would bias the test.
 func (h Histogram) slowCounts() []Counts {
 	all := h.Counts()
-	// The first two limits leave room for every request of the new version.
-	limits := []int64{all.Total + all.OldTotal/2, all.Total + all.OldTotal/8, (all.Total+all.OldTotal)/20 + 1, (all.Total+all.OldTotal)/100 + 1}
-	slow := make([]Counts, len(limits))
-	for i := len(h.Bounds) - 1; i >= 0; i-- {
-		c := all
-		c.OldBad = sum(h.Old[i+1:])
-		c.Bad = h.countAbove(h.New, max(float64(h.Bounds[i]*relativeTolerance), h.Bounds[i]+absoluteTolerance))
-		for j, limit := range limits {
+	slow := make([]Counts, bodyThresholds, bodyThresholds+len(tailMultiples))
+	if all.Total == 0 || all.OldTotal == 0 {
+		return slow[:cap(slow)]
+	}
+	above := func(seconds float64) Counts {
+		return Counts{all.Total, h.countAbove(h.New, max(float64(seconds*relativeTolerance), seconds+absoluteTolerance)), all.OldTotal, h.countAbove(h.Old, seconds)}
+	}
+	// A body threshold is the lowest bound with at most a limit of requests above it.
+	// The limits leave room for every request of the new version.
+	for _, bound := range slices.Backward(h.Bounds) {
+		c := above(bound)
+		for i, limit := range [bodyThresholds]int64{all.Total + all.OldTotal/2, all.Total + all.OldTotal/8} {
 			if c.Bad+c.OldBad <= limit {
-				slow[j] = c
+				slow[i] = c
 			}
 		}
+	}
+	pooled := slices.Clone(h.Old)
+	for i, n := range h.New {
+		pooled[i] += n
+	}
+	// This is the old version's median if the new version is slower.
+	median := max(0.001, h.quantile(pooled, float64(all.OldTotal)/float64(2*(all.Total+all.OldTotal))))
+	for _, multiple := range tailMultiples {
+		slow = append(slow, above(float64(median*multiple)))
 	}
 	return slow
 }
@@ -94,6 +113,9 @@ func (h Histogram) countAbove(counts []int64, seconds float64) int64 {
 		return counts[i]
 	}
 	lower, upper := h.bucketRange(i)
+	if seconds == upper {
+		return sum(counts[i+1:])
+	}
 	return sum(counts[i+1:]) + int64(float64(float64(counts[i])*(upper-seconds))/(upper-lower)+0.5)
 }
 

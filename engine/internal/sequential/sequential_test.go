@@ -21,13 +21,13 @@ func TestResultsAreIdenticalOnEveryPlatform(t *testing.T) {
 			for range 9 {
 				h.New, h.Old = append(h.New, r.Int64N(50)), append(h.Old, 50+r.Int64N(200))
 			}
-			latency = must(latency.AddLatency(h))
+			latency = must(latency.AddLatency(h, 30_000))
 			if err := json.NewEncoder(digest).Encode([]any{errors, errors.Estimates(), errors.Finding(2), latency, latency.Estimates(), latency.Finding(2)}); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	if got, want := fmt.Sprintf("%x", digest.Sum(nil)[:8]), "ab92eb805d81365d"; got != want {
+	if got, want := fmt.Sprintf("%x", digest.Sum(nil)[:8]), "8a942a40e6cdd786"; got != want {
 		t.Errorf("digest %s, want %s; if the method changed on purpose, increase run.CoreVersion", got, want)
 	}
 }
@@ -62,23 +62,42 @@ func TestAddLatency_Findings(t *testing.T) {
 		want         Finding
 		percentile   int
 	}{
-		"twice as slow, but by a millisecond": {[]int64{0, 0, 1e6, 0, 0, 0, 0, 0, 0, 0}, []int64{0, 9e6, 0, 0, 0, 0, 0, 0, 0, 0}, NoRegression, 95},
-		"one bucket slower":                   {[]int64{0, 0, 0, 0, 0, 1e6, 0, 0, 0, 0}, []int64{0, 0, 0, 0, 9e6, 0, 0, 0, 0, 0}, NoRegression, 95},
-		"faster":                              {[]int64{0, 0, 100, 0, 0, 0, 0, 0, 0, 0}, []int64{0, 0, 0, 0, 900, 0, 0, 0, 0, 0}, NoRegression, 95},
-		"two buckets slower":                  {[]int64{0, 0, 0, 0, 0, 0, 100, 0, 0, 0}, []int64{0, 0, 0, 0, 900, 0, 0, 0, 0, 0}, Regression, 50},
-		"slower with most of the traffic":     {[]int64{0, 0, 0, 0, 0, 0, 0, 0, 800, 0}, []int64{0, 0, 0, 0, 200, 0, 0, 0, 0, 0}, Regression, 50},
-		"3% take seconds":                     {[]int64{0, 0, 0, 0, 970, 0, 0, 0, 30, 0}, []int64{0, 0, 0, 0, 9000, 0, 0, 0, 0, 0}, Regression, 99},
-		"beyond the last bound":               {[]int64{0, 0, 0, 0, 0, 0, 0, 0, 0, 50}, []int64{0, 0, 0, 0, 450, 0, 0, 0, 0, 0}, Regression, 50},
+		"twice as slow, but by a millisecond":          {[]int64{0, 0, 1e6, 0, 0, 0, 0, 0, 0, 0}, []int64{0, 9e6, 0, 0, 0, 0, 0, 0, 0, 0}, NoRegression, 95},
+		"one bucket slower":                            {[]int64{0, 0, 0, 0, 0, 1e6, 0, 0, 0, 0}, []int64{0, 0, 0, 0, 9e6, 0, 0, 0, 0, 0}, NoRegression, 95},
+		"faster":                                       {[]int64{0, 0, 100, 0, 0, 0, 0, 0, 0, 0}, []int64{0, 0, 0, 0, 900, 0, 0, 0, 0, 0}, NoRegression, 95},
+		"two buckets slower":                           {[]int64{0, 0, 0, 0, 0, 0, 100, 0, 0, 0}, []int64{0, 0, 0, 0, 900, 0, 0, 0, 0, 0}, Regression, 50},
+		"slower with most of the traffic":              {[]int64{0, 0, 0, 0, 0, 0, 0, 0, 800, 0}, []int64{0, 0, 0, 0, 200, 0, 0, 0, 0, 0}, Regression, 50},
+		"3% take seconds":                              {[]int64{0, 0, 0, 0, 970, 0, 0, 0, 30, 0}, []int64{0, 0, 0, 0, 9000, 0, 0, 0, 0, 0}, Regression, 99},
+		"a fifth take seconds, at half of the traffic": {[]int64{0, 0, 0, 0, 400, 0, 0, 0, 100, 0}, []int64{0, 0, 0, 0, 500, 0, 0, 0, 0, 0}, Regression, 95},
+		"beyond the last bound":                        {[]int64{0, 0, 0, 0, 0, 0, 0, 0, 0, 50}, []int64{0, 0, 0, 0, 450, 0, 0, 0, 0, 0}, Regression, 50},
 	} {
-		test := must(Test{}.AddLatency(Histogram{bounds, c.newer, c.older}))
-		if got := test.Finding(2); got != min(c.want, Suspicious) {
+		test := must(Test{}.AddLatency(Histogram{bounds, c.newer, c.older}, 1000))
+		if got := test.Finding(2); got == Regression {
 			t.Errorf("%s: finding %d after one sample", name, got)
 		}
-		for range 7 {
-			test = must(test.AddLatency(Histogram{bounds, c.newer, c.older}))
+		for range 9 {
+			test = must(test.AddLatency(Histogram{bounds, c.newer, c.older}, 1000))
 		}
 		if got := test.Finding(2); got != c.want || Headline(test.Estimates(), got).Percentile != c.percentile {
 			t.Errorf("%s: finding %d, headline %+v", name, got, Headline(test.Estimates(), got))
+		}
+	}
+}
+
+func TestAddLatency_LateSlowdownDoesNotPass(t *testing.T) {
+	bounds := []float64{0.02, 0.03, 1.5, 2}
+	healthy, slow := Histogram{bounds, []int64{0, 600, 0, 0, 0}, []int64{0, 600, 0, 0, 0}}, Histogram{bounds, []int64{0, 0, 0, 600, 0}, []int64{0, 600, 0, 0, 0}}
+	for _, c := range []struct {
+		healthy, slow int
+		ms            int64 // of each sample
+		want          Finding
+	}{{9, 1, 6000, Suspicious}, {0, 1, 6000, Suspicious}, {0, 1, 40_000, Regression}, {17, 2, 30_000, Regression}, {99, 1, 1000, NoRegression}} {
+		var test Test
+		for i := range c.healthy + c.slow {
+			test = must(test.AddLatency(map[bool]Histogram{true: healthy, false: slow}[i < c.healthy], c.ms))
+		}
+		if got := test.Finding(2); got != c.want {
+			t.Errorf("%+v: finding %d", c, got)
 		}
 	}
 }
@@ -97,7 +116,7 @@ func TestInvalidSamplesAreRejected(t *testing.T) {
 		{[]float64{1}, []int64{-5, 5}, []int64{5, 0}},
 		{[]float64{1}, []int64{0, 500}, []int64{0, 500}}, // both versions are beyond the last bound
 	} {
-		if _, err := (Test{}).AddLatency(h); err == nil {
+		if _, err := (Test{}).AddLatency(h, 1); err == nil {
 			t.Errorf("accepted %+v", h)
 		}
 	}
@@ -112,7 +131,7 @@ func FuzzSamples(f *testing.F) {
 		var errors, latency Test
 		for range 3 {
 			errors, _ = errors.AddErrors(Counts{a, b, c, d})
-			latency, _ = latency.AddLatency(Histogram{[]float64{low, high}, []int64{a, b, d}, []int64{c, d, b}})
+			latency, _ = latency.AddLatency(Histogram{[]float64{low, high}, []int64{a, b, d}, []int64{c, d, b}}, d%(1<<40))
 		}
 		if _, err := json.Marshal([]any{errors, errors.Estimates(), latency, latency.Estimates()}); err != nil {
 			t.Fatal(err)

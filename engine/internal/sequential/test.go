@@ -3,6 +3,7 @@ package sequential
 import (
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // Test is the state of one metric's test. The zero value has seen no samples. Methods
@@ -13,7 +14,7 @@ type Test struct {
 	Counts   Counts     `json:"counts,omitzero"`    // of all samples
 	Latency  Histogram  `json:"latency,omitzero"`   // of all samples
 	Broken   bool       `json:"broken,omitempty"`   // see isBroken
-	Samples  int        `json:"samples,omitempty"`  // of latency, with requests to both versions
+	Ms       int64      `json:"ms,omitempty"`       // the time that Latency covers
 }
 
 // The factors by which the new version's rate of bad events may be higher. Leaving out
@@ -23,12 +24,6 @@ var (
 	errorFactors   = []float64{1.5, 2, 3, 5, 10, 50}
 	latencyFactors = []float64{1.25, 1.6, 2.5, 5, 20}
 )
-
-// latencyLimits is how much one sample can multiply the evidence at each threshold of
-// slowCounts. A pause of one instance, as for garbage collection, delays many requests
-// at once. It must not count as that many independent observations, least of all in
-// the tail.
-var latencyLimits = []float64{30, 10, 3, 3}
 
 // maxCount is the largest count in a sample. It keeps sums from overflowing.
 const maxCount = 1 << 46
@@ -64,22 +59,30 @@ func isBroken(c Counts) bool {
 	return c.Total >= 20 && c.Bad == c.Total && c.OldTotal >= 2 && c.OldBad*10 < c.OldTotal
 }
 
-// AddLatency returns the test after a sample of response times.
-func (t Test) AddLatency(h Histogram) (Test, error) {
+// AddLatency returns the test after a sample of response times that covers ms
+// milliseconds.
+func (t Test) AddLatency(h Histogram, ms int64) (Test, error) {
 	if err := h.validate(); err != nil {
 		return t, err
 	}
 	slow := h.slowCounts()
 	t.Evidence = withLength(t.Evidence, len(slow))
 	for i, c := range slow {
-		t.Evidence[i] = t.Evidence[i].update(c, latencyFactors, latencyLimits[i])
+		t.Evidence[i] = t.Evidence[i].update(c, latencyFactors, evidenceLimit(c, ms))
 	}
-	if c := h.Counts(); c.Total > 0 && c.OldTotal > 0 {
-		t.Samples++
-	}
-	t.Counts = t.Counts.Add(h.Counts())
-	t.Latency = t.Latency.merge(h)
+	t.Counts, t.Latency, t.Ms = t.Counts.Add(h.Counts()), t.Latency.merge(h), t.Ms+ms
 	return t, nil
+}
+
+// evidenceLimit returns how much a sample of slow requests can multiply the evidence. A
+// pause of one instance, as for garbage collection, delays many requests at once, and
+// must not count as that many independent observations. So the limit grows with the
+// share of the sample, and with the time, for which the new version was slow.
+func evidenceLimit(c Counts, ms int64) float64 {
+	excess := max(0, float64(c.Bad)/float64(max(c.Total, 1))-float64(c.OldBad)/float64(max(c.OldTotal, 1)))
+	periods := int64(min(excess*float64(ms)/3000, 50)) // of three seconds
+	byTime, _ := power(3, 1+periods).Float64()
+	return max(byTime, min(30, 3+float64(60*excess)))
 }
 
 // Finding is what a test has found so far.
@@ -88,7 +91,7 @@ type Finding int
 // The findings, from best to worst.
 const (
 	NoRegression Finding = iota
-	Suspicious           // a tenth of the evidence for a regression
+	Suspicious           // a tenth of the evidence for a regression, or see isFarSlower
 	Regression
 )
 
@@ -99,16 +102,31 @@ const falseAlarmOdds = 100
 // Finding evaluates the evidence. tests is the number of tests in the deployment, which
 // share its false alarm rate.
 func (t Test) Finding(tests int) Finding {
-	sum, alwaysSlow := 0.0, false
-	for _, e := range t.Evidence {
-		sum += e.value()
-		alwaysSlow = alwaysSlow || t.Samples > 0 && e.Capped == t.Samples // so only the number of samples limits the evidence
+	value := 0.0
+	for i, e := range t.Evidence {
+		weight := 1.0
+		if len(t.Evidence) > 1 { // half for the thresholds in the body, and half for the tail
+			weight = 0.5 / float64(len(tailMultiples))
+			if i < bodyThresholds {
+				weight = 0.5 / bodyThresholds
+			}
+		}
+		value += float64(weight * e.value())
 	}
-	switch value, threshold := sum/float64(max(len(t.Evidence), 1)), float64(falseAlarmOdds*tests); {
+	switch threshold := float64(falseAlarmOdds * tests); {
 	case t.Broken || value >= threshold:
 		return Regression
-	case value >= threshold/10 || alwaysSlow:
+	case value >= threshold/10 || t.isFarSlower():
 		return Suspicious
 	}
 	return NoRegression
+}
+
+// isFarSlower reports whether the new version's median or 95th percentile is clearly more
+// than twice the old one's, and 100ms higher. That must never pass, even if it happened
+// in too few samples to rule out a pause. In a short test, one pause fills the top 5%.
+func (t Test) isFarSlower() bool {
+	return slices.ContainsFunc(t.Estimates(), func(e Estimate) bool {
+		return (e.Percentile == 50 || e.Percentile == 95 && t.Ms >= 30_000) && e.Low > max(2*e.Old, e.Old+0.1)
+	})
 }

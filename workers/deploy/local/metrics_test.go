@@ -254,3 +254,11 @@ func TestMatch_CountsEachLineOnceByDeployment(t *testing.T) {
 		wantNext(0, 0)
 	})
 }
+
+func TestSample_CountsEachSessionBehindOneAddress(t *testing.T) {
+	c := newCanaryRouter(t, deploy.Settings{Sticky: true})
+	for session := range 4 {
+		c.send(3, "/fail", "Cookie", fmt.Sprint(c.cookie("new"), ".", session))
+	}
+	c.wantNext([2]tally{{12, 12}, {}}, [2]tally{{4, 4}, {}})
+}

@@ -2,6 +2,7 @@ package local
 
 import (
 	"context"
+	"crypto/rand"
 	"net/http"
 	"slices"
 	"strings"
@@ -18,8 +19,18 @@ type routingRules struct {
 	proxies       proxyTrust
 }
 
-// cookieInstance names the instance that a session belongs to.
+// cookieInstance names the instance that a session belongs to. Its value is the
+// backend's ID, a dot, and a random session ID.
 const cookieInstance = "penstock_instance"
+
+// stickySession returns the parts of a request's sticky cookie. The cookies of earlier
+// releases have no session ID.
+func stickySession(req *http.Request) (backendID, sessionID string) {
+	if cookie, err := req.Cookie(cookieInstance); err == nil {
+		backendID, sessionID, _ = strings.Cut(cookie.Value, ".")
+	}
+	return backendID, sessionID
+}
 
 // probeGroupKey is the context key for the group that must serve one of the
 // router's own probes.
@@ -46,11 +57,8 @@ func (u *routingRules) choose(req *http.Request, list []*backend, serving, up fu
 	if !u.sticky {
 		return nil, routeWeighted
 	}
-	cookie, err := req.Cookie(cookieInstance)
-	if err != nil {
-		return nil, routeWeighted
-	}
-	if b = first(func(b *backend) bool { return serving(b) && b.id == cookie.Value }); b != nil {
+	id, _ := stickySession(req)
+	if b = first(func(b *backend) bool { return serving(b) && b.id == id }); b != nil {
 		return b, routePinned
 	}
 	return nil, routeWeighted
@@ -77,10 +85,10 @@ func (r *router) setStickyCookie(resp *http.Response, b *backend) {
 	if !r.rules.Load().sticky {
 		return
 	}
-	if c, err := resp.Request.Cookie(cookieInstance); err == nil && c.Value == b.id {
+	if id, _ := stickySession(resp.Request); id == b.id {
 		return
 	}
-	resp.Header.Add("Set-Cookie", (&http.Cookie{Name: cookieInstance, Value: b.id, Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode}).String())
+	resp.Header.Add("Set-Cookie", (&http.Cookie{Name: cookieInstance, Value: b.id + "." + rand.Text()[:10], Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode}).String())
 }
 
 // detectProbe reports whether req is one of the router's own probes. If so, the

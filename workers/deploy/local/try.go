@@ -97,7 +97,8 @@ func (f *repeatFilter) isRepeat(t *backendTry, result tryResult) bool {
 		return false
 	}
 	req := t.request
-	key := maphash.Comparable(repeatSeed, [...]string{t.rules.proxies.clientAddress(req), req.Method, req.Host, req.RequestURI})
+	_, session := stickySession(req) // many users can share an address
+	key := maphash.Comparable(repeatSeed, [...]string{session, t.rules.proxies.clientAddress(req), req.Method, req.Host, req.RequestURI})
 	if result == tryAborted { // each of these starts as a success, which must not clear it
 		key = ^key
 	}

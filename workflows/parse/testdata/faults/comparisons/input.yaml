@@ -16,6 +16,8 @@ spec:
           - {name: other, compare: latency, query: {router: p99}}
           - {name: http, compare: errors, query: {http: 'https://shop.acme.example/${{ artifact.commit }}'}}
           - {name: cold, compare: latency, warmup: 4m, minRequests: 5}
+          - {name: rate, compare: latency, query: {prometheus: 'sum(rate(seconds_bucket{run="${{ deployment.run }}"}[1m]))'}}
+          - {name: count, compare: latency, query: {prometheus: 'seconds_count{run="${{ deployment.run }}"}'}}
           - {name: rule, query: {router: p99}, every: 1m, pass: value < 1.0, warmup: 1m}
       next: b
       onFail: done
