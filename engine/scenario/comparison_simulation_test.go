@@ -117,6 +117,10 @@ func (m trafficModel) draw(r *rand.Rand, weight int, bounds []any) (errors, late
 // TestComparison_ErrorRates runs the engine with the default settings on simulated
 // traffic. With -v -canary-runs 1000, it prints the table in docs/canary.md.
 func TestComparison_ErrorRates(t *testing.T) {
+	slack := 1e-6
+	if *canaryRuns < 1000 { // too few to resolve 1%, so allow one more run
+		slack += 100 / float64(*canaryRuns)
+	}
 	type vary func(sample int, m *trafficModel)
 	outage := func(sample int, m *trafficModel) {
 		if sample >= 8 && sample < 12 {
@@ -200,7 +204,7 @@ func TestComparison_ErrorRates(t *testing.T) {
 		}
 		t.Logf("| %g/s, %g%% | %s | %.1f%% | %.1f%% | %.1f%% |", row.perSecond, 100*row.errorRate, row.name, ends["rolledBack"], ends["inconclusive"], ends["promoted"])
 		for end, limits := range map[string][2]float64{"rolledBack": row.rollback, "promoted": row.promote} {
-			if got := ends[end]; got < limits[0]-1e-6 || got > limits[1]+1e-6 {
+			if got := ends[end]; got < limits[0]-slack || got > limits[1]+slack {
 				t.Errorf("%s at %g/s: %s in %.1f%% of runs, want %g%% to %g%%", row.name, row.perSecond, end, got, limits[0], limits[1])
 			}
 		}
