@@ -18,7 +18,7 @@ spec:
         artifact: '${{ inputs.artifact }}'
         steps: [{weight: 10}, {analyze: 30m}, {weight: 100}]
         analysis:
-          - {name: errors, query: {prometheus: 'rate(http_errors{commit="${{ artifact.commit }}"}[5m])'}, every: 5m, pass: value <= baseline * 1.05, fail: value > baseline * 1.25}
+          - {name: errors, compare: errors, query: {prometheus: 'http_errors{run="${{ deployment.run }}"}'}, total: 'http_requests{run="${{ deployment.run }}"}', every: 5m}
           - {name: latency, query: {prometheus: 'http_latency:p95{commit="${{ artifact.commit }}"}'}, every: 5m, pass: value <= baseline * 1.05, fail: value > baseline * 1.25}
       next: released
       onInconclusive: judge
@@ -73,6 +73,6 @@ metadata: {name: the first release has no baseline and a person lets it go}
 spec:
   workflow: scored
   inputs: {artifact: 'sha256:aa'}
-  tasks: {canary.errors: {outputs: {value: 0.2, baseline: null}}, canary.latency: {outputs: {value: 100.0, baseline: null}}}
+  tasks: {canary.errors: {outputs: {value: 0.2, baselineTotal: 0}}, canary.latency: {outputs: {value: 100.0, baseline: null}}}
   people: [{at: 5m, user: ana, approves: confirm}, {at: 50m, user: li, approves: judge}]
   expect: {path: [confirm, canary, judge, finish, released], outcome: succeeded, ends: 50m}
