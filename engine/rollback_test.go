@@ -611,3 +611,32 @@ func TestRollback_TwoServicesInOneEnvironment(t *testing.T) {
 	s.rollBack("ana", productionRollback)
 	s.wantHistory("production", "v1:replaced cart/v5:live v2:rolledBack v1:live")
 }
+
+func TestRollback_SummaryMarksJobsAndFailedTasks(t *testing.T) {
+	t.Parallel()
+	s := newDeployHarness(t, "apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: production}\nspec: {target: {local: {}}}\n", workflowDoc("shop", "",
+		"migrate: {task: run, environment: production, with: {artifact: '${{ build.digest }}', args: [migrate]}, next: production, onFail: production}",
+		deployState("production", "cleanup"),
+		"cleanup: {task: run, environment: production, with: {args: [cleanup]}, next: done, onFail: stopped}"))
+	s.overrideResult = func(t *events.Task) *events.Result {
+		switch {
+		case t.Kind != "run":
+			return nil
+		case t.State == "migrate":
+			return &events.Result{Outcome: events.Failed, Error: &events.TaskError{Code: "exit_3", Message: "the application failed"}}
+		}
+		return &events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"artifact": "live", "exitCode": 0}}
+	}
+	s.releaseAndApprove("v1", "v2")
+
+	var plan events.RollbackPlan
+	s.mustSucceed("ana", events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "production"}, &plan)
+	var got []string
+	for _, task := range plan.Tasks {
+		got = append(got, fmt.Sprintf("%s live=%t outcome=%s", task.State, task.Live, task.Outcome))
+	}
+	if want := []string{"migrate live=false outcome=failed", "cleanup live=true outcome="}; len(got) < 2 || !slices.Equal(got[len(got)-2:], want) {
+		t.Errorf("got the tasks %q, want them to end with %q", got, want)
+	}
+	s.verifyRecords()
+}

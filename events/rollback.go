@@ -112,6 +112,10 @@ type EnvironmentTask struct {
 	State string    `json:"state"` // path of its state
 	Kind  string    `json:"kind"`  // its task kind
 	At    time.Time `json:"at"`    // when the task started
+	// Live is true if the task ran the live version, as a scheduled job or a one-off command does.
+	Live bool `json:"live,omitempty"`
+	// Outcome is set if the task is known to have ended without succeeding.
+	Outcome string `json:"outcome,omitempty"`
 }
 
 // PlannedApproval is an approval that a rollback or restart will request.

@@ -247,6 +247,9 @@ type Chunk struct {
 	Truncated bool `json:"truncated,omitempty"`
 	// End is set on the attempt's last chunk.
 	End bool `json:"end,omitempty"`
+	// Reconnected is set if the task checks the status of an attempt whose worker was
+	// lost, instead of starting a new attempt.
+	Reconnected bool `json:"reconnected,omitempty"`
 }
 
 // Statuses of an Answer.

@@ -225,6 +225,7 @@ func (a *attempt) execute(ctx context.Context) events.Result {
 		defer a.removeDir(dir)
 	}
 	out := newOutput(a.w.Conn.Output(a.task), a.w.MaxOutput, a.log)
+	out.reconnected = a.task.Mode == events.ModeStatus
 	out.setMasker(a.blanker.Load())
 	var private string
 	defer func() { a.removeDir(private) }()

@@ -30,8 +30,9 @@ const (
 // because the end usually shows what went wrong. An attempt that prints nothing
 // publishes nothing.
 type output struct {
-	sink Output
-	log  *slog.Logger
+	sink        Output
+	log         *slog.Logger
+	reconnected bool // see events.Chunk.Reconnected
 
 	mu            sync.Mutex
 	remaining     int64             // bytes still allowed for stdout and stderr combined
@@ -204,7 +205,7 @@ func (o *output) emit(c events.Chunk) {
 		go o.send()
 	}
 	o.seq++
-	c.Seq, c.At = o.seq, time.Now().UTC()
+	c.Seq, c.At, c.Reconnected = o.seq, time.Now().UTC(), o.reconnected
 	if o.enqueue(c) {
 		o.stalled = false
 	} else if !o.stalled {

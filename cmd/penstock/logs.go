@@ -192,7 +192,9 @@ func (p *logPrinter) printChunk(c events.OutputChunk) error {
 		return p.app.printJSONLine(c)
 	}
 	if task := c.State + "\x00" + c.Task; p.attempts != nil && !p.attempts[task] {
-		if p.attempts[c.State] {
+		if p.attempts[c.State] && c.Reconnected {
+			p.printLine(c.State, "--- reconnecting to the same attempt ---")
+		} else if p.attempts[c.State] {
 			p.printLine(c.State, "--- next attempt ---")
 		}
 		p.attempts[c.State], p.attempts[task] = true, true

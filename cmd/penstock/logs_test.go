@@ -19,3 +19,16 @@ func TestLogs_MarksNextAttempt(t *testing.T) {
 		t.Errorf("logs print\n%s", out.String())
 	}
 }
+
+func TestLogs_ReconnectIsNotANewAttempt(t *testing.T) {
+	var out bytes.Buffer
+	p := logPrinter{app: &app{stdout: &out}, partialLines: map[string]string{}, attempts: map[string]bool{}}
+	for _, task := range []string{"lost", "status"} {
+		if err := p.printChunk(events.OutputChunk{State: "job", Task: task, Chunk: events.Chunk{Text: "one\n", Reconnected: task == "status"}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if want := "job | one\njob | --- reconnecting to the same attempt ---\njob | one\n"; out.String() != want {
+		t.Errorf("logs print\n%s", out.String())
+	}
+}

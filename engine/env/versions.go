@@ -16,6 +16,7 @@ import (
 const (
 	maxRolledBack    = 50
 	maxTasks         = 50
+	maxLiveTasks     = 50                      // run tasks without an artifact, in addition to maxTasks
 	maxLiveArtifacts = 50                      // artifacts of different names or repositories
 	maxAncestors     = 2 * events.MaxAncestors // per live commit
 )
@@ -136,14 +137,46 @@ func (e *Environment) applyReport(r *record.Report) bool {
 	return true
 }
 
+// recordTask adds a task to the history, sets its outcome, or removes it if it was undone.
 func (e *Environment) recordTask(t record.TaskEntry) {
 	h := e.History
-	h.Tasks = slices.DeleteFunc(h.Tasks, func(o record.TaskEntry) bool { return o.Run == t.Run && o.Path == t.Path })
-	if t.Undone {
+	isSame := func(o record.TaskEntry) bool { return o.Run == t.Run && o.Path == t.Path }
+	if t.Outcome != "" {
+		if i := slices.IndexFunc(h.Tasks, isSame); i >= 0 {
+			h.Tasks[i].Outcome = t.Outcome
+		}
 		return
 	}
-	if h.Tasks = append(h.Tasks, t); len(h.Tasks) > maxTasks {
-		h.TasksAfter, h.Tasks = h.Tasks[0].Grant, h.Tasks[1:]
+	if h.Tasks = slices.DeleteFunc(h.Tasks, isSame); !t.Undone {
+		h.Tasks = append(h.Tasks, t)
+		h.trimTasks(t.Live)
+	}
+}
+
+// trimTasks drops a task if there are too many. Tasks that ran the live version have
+// their own limit, so that a scheduled job cannot displace a migration. Among them,
+// one whose state ran again is dropped first.
+func (h *History) trimTasks(live bool) {
+	limit := maxTasks
+	if live {
+		limit = maxLiveTasks
+	}
+	count, drop := 0, -1
+	later := map[string]bool{}
+	dropsRepeat := false
+	for i, t := range slices.Backward(h.Tasks) {
+		if t.Live != live {
+			continue
+		}
+		if isRepeat := live && later[t.Path]; isRepeat || !dropsRepeat {
+			drop, dropsRepeat = i, isRepeat
+		}
+		later[t.Path] = true
+		count++
+	}
+	if count > limit {
+		h.TasksAfter = max(h.TasksAfter, h.Tasks[drop].Grant)
+		h.Tasks = slices.Delete(h.Tasks, drop, drop+1)
 	}
 }
 

@@ -112,6 +112,10 @@ type TaskEntry struct {
 	Grant  int64  `json:"grant,omitempty"`
 	At     int64  `json:"t,omitempty"`
 	Undone bool   `json:"undone,omitempty"`
+	// Live is true for a run task without an artifact, such as a scheduled job.
+	Live bool `json:"live,omitempty"`
+	// Outcome is set once the task has ended without succeeding.
+	Outcome string `json:"outcome,omitempty"`
 }
 
 // LiveArtifact is an artifact that is live in an environment.

@@ -47,7 +47,13 @@ func (x *step) recordEnvironmentResult(t *Task, r events.Result, outputs record.
 	unknown := fmt.Sprintf("%s %s, so the deployed version is unknown", t.Path, render.Outcome(r.Outcome))
 	switch {
 	case !t.Deploys:
-		if t.Runs == events.RunsOnce && !workerRolledBack(r) && wasInterrupted(r.Outcome) {
+		if t.Runs != events.RunsOnce || workerRolledBack(r) || !wasInterrupted(r.Outcome) {
+			return
+		}
+		if versionKnown := x.s.Kept[t.Env] == "" || x.s.HalfDone[t.Env]; versionKnown && x.isRunTask(t) {
+			x.s.keepLock(t.Env, t.Path, fmt.Sprintf("%s %s, so its work may be half done", t.Path, render.Outcome(r.Outcome)))
+			setEntry(&x.s.HalfDone, t.Env, true)
+		} else {
 			x.s.keepLock(t.Env, t.Path, unknown)
 		}
 	case t.Of != "": // the task is an undo, whose result handleUndoEnd records
@@ -191,11 +197,13 @@ func (x *step) stateEnvironments(st *workflows.State) []string {
 func (s *State) keepLock(env, path, reason string) {
 	setEntry(&s.Kept, env, reason)
 	setEntry(&s.KeptFor, env, path)
+	delete(s.HalfDone, env)
 }
 
 func (s *State) stopKeepingLock(env string) {
 	delete(s.Kept, env)
 	delete(s.KeptFor, env)
+	delete(s.HalfDone, env)
 }
 
 // keepsLockFor reports whether an environment stays locked because the result of the

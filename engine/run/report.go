@@ -163,8 +163,27 @@ func (x *step) reportStarted(t *Task) {
 	switch {
 	case t.Deploys:
 		x.sendReport(t.Env, record.Report{Deployment: x.deploymentEntry(t, events.DeploymentInProgress)})
-	case t.Runs == events.RunsOnce || x.effectOf(t) != nil:
-		x.sendReport(t.Env, record.Report{Task: &record.TaskEntry{Run: x.s.ID, Path: t.Path, Kind: t.Kind, Grant: x.s.Grants[t.Env], At: x.now}})
+	case x.mayChangeEnvironment(t):
+		x.sendReport(t.Env, record.Report{Task: x.taskEntry(t)})
+	}
+}
+
+// mayChangeEnvironment reports whether a task other than a deployment belongs in its
+// environment's history.
+func (x *step) mayChangeEnvironment(t *Task) bool {
+	return t.Runs == events.RunsOnce || x.effectOf(t) != nil
+}
+
+func (x *step) taskEntry(t *Task) *record.TaskEntry {
+	return &record.TaskEntry{Run: x.s.ID, Path: t.Path, Kind: t.Kind, Grant: x.s.Grants[t.Env], At: x.now, Live: x.isRunTask(t) && t.Artifact == ""}
+}
+
+// reportTaskFailed reports the outcome of a started task that did not succeed.
+func (x *step) reportTaskFailed(t *Task) {
+	if t.Reported && x.mayChangeEnvironment(t) {
+		entry := x.taskEntry(t)
+		entry.Outcome = t.Outcome
+		x.sendReport(t.Env, record.Report{Task: entry})
 	}
 }
 
@@ -230,7 +249,11 @@ func (x *step) reportLive(t *Task, artifact, url string) {
 // reportEnded reports a deployment whose task has ended without success. A canary
 // that still has its share of the traffic stays in progress.
 func (x *step) reportEnded(t *Task) {
-	if !t.Deploys || t.Of != "" || t.Outcome == events.Succeeded || !x.isTracking(t.Env) {
+	if t.Of != "" || t.Outcome == events.Succeeded || !x.isTracking(t.Env) {
+		return
+	}
+	if !t.Deploys {
+		x.reportTaskFailed(t)
 		return
 	}
 	e := x.effectOf(t)

@@ -62,20 +62,21 @@ type State struct {
 	Visit    int                           `json:"visit"` // 1-based visit number of the current state
 	Visits   map[string]int                `json:"visits,omitempty"`
 	Path     []Visited                     `json:"path,omitempty"`
-	Values   record.Values                 `json:"values,omitempty"`  // outputs by state; for a parallel state, by branch within it
-	Tasks    []*Task                       `json:"tasks,omitempty"`   // tasks of the current state, finally tasks and pending notifications
-	Open     *Approval                     `json:"open,omitempty"`    // the pending approval
-	Given    []*Approval                   `json:"given,omitempty"`   // completed approvals
-	WakeAt   int64                         `json:"wakeAt,omitempty"`  // when the current wait ends
-	LookAt   int64                         `json:"lookAt,omitempty"`  // when time-dependent rules are next evaluated
-	Grants   map[string]int64              `json:"grants,omitempty"`  // by environment: grant number of the lock that the run holds
-	Taken    map[string]int64              `json:"taken,omitempty"`   // by environment: the highest grant number that the run has accepted
-	Kept     map[string]string             `json:"kept,omitempty"`    // by environment: why it stays locked, typically because its contents are unknown
-	KeptFor  map[string]string             `json:"keptFor,omitempty"` // by environment in Kept: the path of the task whose result is unknown, or ""
-	Put      map[string]*record.Deployment `json:"put,omitempty"`     // by environment: what the run deployed, until the lock is released
-	There    map[string]*record.Deployment `json:"there,omitempty"`   // by environment: what was deployed when the lock was granted
-	Held     *Held                         `json:"held,omitempty"`    // set if a transition or rule could not be evaluated
-	Message  string                        `json:"message,omitempty"` // one-line message of the final state
+	Values   record.Values                 `json:"values,omitempty"`   // outputs by state; for a parallel state, by branch within it
+	Tasks    []*Task                       `json:"tasks,omitempty"`    // tasks of the current state, finally tasks and pending notifications
+	Open     *Approval                     `json:"open,omitempty"`     // the pending approval
+	Given    []*Approval                   `json:"given,omitempty"`    // completed approvals
+	WakeAt   int64                         `json:"wakeAt,omitempty"`   // when the current wait ends
+	LookAt   int64                         `json:"lookAt,omitempty"`   // when time-dependent rules are next evaluated
+	Grants   map[string]int64              `json:"grants,omitempty"`   // by environment: grant number of the lock that the run holds
+	Taken    map[string]int64              `json:"taken,omitempty"`    // by environment: the highest grant number that the run has accepted
+	Kept     map[string]string             `json:"kept,omitempty"`     // by environment: why it stays locked, typically because its contents are unknown
+	KeptFor  map[string]string             `json:"keptFor,omitempty"`  // by environment in Kept: the path of the task whose result is unknown, or ""
+	HalfDone map[string]bool               `json:"halfDone,omitempty"` // by environment in Kept: only the effect of a run task is unknown, not the deployed version
+	Put      map[string]*record.Deployment `json:"put,omitempty"`      // by environment: what the run deployed, until the lock is released
+	There    map[string]*record.Deployment `json:"there,omitempty"`    // by environment: what was deployed when the lock was granted
+	Held     *Held                         `json:"held,omitempty"`     // set if a transition or rule could not be evaluated
+	Message  string                        `json:"message,omitempty"`  // one-line message of the final state
 	Cancel   *Cancelled                    `json:"cancel,omitempty"`
 	Paused   *Cancelled                    `json:"paused,omitempty"`   // who paused the run, when and why; nil if it is not paused
 	Key      *Key                          `json:"key,omitempty"`      // the concurrency key
@@ -482,7 +483,7 @@ func (s *State) clone() *State {
 	c.Visits = cloneMap(s.Visits)
 	c.Grants = cloneMap(s.Grants)
 	c.Taken = cloneMap(s.Taken)
-	c.Kept, c.KeptFor = cloneMap(s.Kept), cloneMap(s.KeptFor)
+	c.Kept, c.KeptFor, c.HalfDone = cloneMap(s.Kept), cloneMap(s.KeptFor), cloneMap(s.HalfDone)
 	c.Put = cloneMap(s.Put)
 	c.There = cloneMap(s.There)
 	c.Path = slices.Clone(s.Path)

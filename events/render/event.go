@@ -87,6 +87,9 @@ func taskEvent(eventType string, h *events.Happening, c Clock) string {
 		}
 		return Capitalize(task) + " " + Outcome(h.Outcome) + elapsed(h) + detail(errorMessage(h))
 	case events.TaskRetrying:
+		if h.Kind == "run" && h.Reason != "" { // a status check, which never starts the application
+			return "Reconnecting to " + task + " without starting it again" + detail(cmp.Or(errorMessage(h), h.Reason))
+		}
 		return "Retrying " + task + c.phrase(" at ", h.At) + detail(cmp.Or(errorMessage(h), h.Reason))
 	case events.TaskRefused:
 		return "Ignored a report from " + cmp.Or(h.Worker, "a worker") + detail(h.Reason)

@@ -144,7 +144,7 @@ var exampleEvents = map[string][]events.Happening{
 	events.TaskQueued:    {{Kind: "test", Attempt: 2}},
 	events.TaskStarted:   {{Kind: "test", Worker: "ci-1"}},
 	events.TaskFinished:  {{Kind: "build", Outcome: events.Succeeded, DurationMs: 14_000}, {Kind: "test", Outcome: events.Failed, DurationMs: 3200, Error: testFailure}},
-	events.TaskRetrying:  {{Kind: "test", Attempt: 2, At: inAnHour, Error: testFailure}},
+	events.TaskRetrying:  {{Kind: "test", Attempt: 2, At: inAnHour, Error: testFailure}, {Kind: "run", Attempt: 1, Reason: "the worker was lost"}},
 	events.TaskRefused:   {{Worker: "ci-1", Reason: "the attempt is no longer current"}},
 	events.GateEvaluated: {{Outcome: events.Succeeded, Warnings: []string{"coverage: below 80%"}}, {Outcome: events.Failed, Reasons: []string{"vulnerabilities: 2 critical findings"}}},
 

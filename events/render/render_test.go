@@ -73,6 +73,21 @@ func TestRollback_LongListsAreBounded(t *testing.T) {
 	}
 }
 
+func TestRollback_JobsDoNotBuryMigrations(t *testing.T) {
+	plan := events.RollbackPlan{Tasks: []events.EnvironmentTask{
+		{State: "command", Kind: "run", Live: true, Outcome: events.TimedOut},
+		{State: "migrate", Kind: "run", Outcome: events.Failed},
+		{State: "cleanup", Kind: "run", Live: true, Outcome: events.Failed},
+	}}
+	for i := range 30 {
+		plan.Tasks = append(plan.Tasks, events.EnvironmentTask{Run: fmt.Sprint("r", i), State: "cleanup", Kind: "run", Live: true})
+	}
+	want := "migrate (run) failed | command (live version) timed out | cleanup (live version) ran 31 times (1 unsuccessful), most recently, run r29"
+	if got := linesOf(Rollback(&plan), "Tasks not undone"); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestDifferences(t *testing.T) {
 	live := &events.ArtifactView{}
 	got := Differences([]events.EnvironmentComparison{{With: "staging", Artifacts: []events.ArtifactComparison{

@@ -2,6 +2,7 @@ package render
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,6 +27,7 @@ type Line struct {
 const (
 	maxCommits   = 10
 	maxTasks     = 10
+	maxLiveTasks = 5
 	maxApprovers = 8
 )
 
@@ -89,7 +91,8 @@ func commitsRow(p *events.RollbackPlan) Row {
 	return row
 }
 
-// tasksRow lists the newest tasks, oldest first.
+// tasksRow lists the newest tasks, oldest first. Those that ran the live version
+// come last, with one line for each state.
 func tasksRow(tasks []events.EnvironmentTask, incomplete bool) Row {
 	const label = "Tasks not undone"
 	if len(tasks) == 0 && incomplete {
@@ -99,17 +102,58 @@ func tasksRow(tasks []events.EnvironmentTask, incomplete bool) Row {
 		return textRow(label, "none")
 	}
 	row := Row{Label: label, Caution: true}
-	if earlier := len(tasks) - maxTasks; earlier > 0 {
-		row.Lines, tasks = []Line{{Text: Count(earlier, "earlier task")}}, tasks[earlier:]
+	var released, live []Line
+	byState := map[string][]events.EnvironmentTask{}
+	for _, t := range tasks {
+		if t.Live {
+			byState[t.State] = append(byState[t.State], t)
+		}
 	}
 	for _, t := range tasks {
 		text := t.State
 		if t.Kind != "" && t.Kind != t.State {
 			text += " (" + t.Kind + ")"
 		}
-		row.Lines = append(row.Lines, Line{Text: text, Run: t.Run, At: t.At})
+		if !t.Live {
+			released = append(released, Line{Text: text + taskOutcome(t), Run: t.Run, At: t.At})
+		} else if runs := byState[t.State]; runs[len(runs)-1] == t {
+			live = append(live, Line{Text: t.State + " (live version)" + repeatedOutcomes(runs), Run: t.Run, At: t.At})
+		}
 	}
+	row.Lines = slices.Concat(newestLines(released, maxTasks, "earlier task"), newestLines(live, maxLiveTasks, "earlier job"))
 	return row
+}
+
+func taskOutcome(t events.EnvironmentTask) string {
+	if t.Outcome == "" {
+		return ""
+	}
+	return " " + Outcome(t.Outcome)
+}
+
+// repeatedOutcomes summarizes the tasks of one state. The last one's run follows it.
+func repeatedOutcomes(tasks []events.EnvironmentTask) string {
+	if len(tasks) == 1 {
+		return taskOutcome(tasks[0])
+	}
+	text, unsuccessful := " ran "+Count(len(tasks), "time"), 0
+	for _, t := range tasks {
+		if t.Outcome != "" {
+			unsuccessful++
+		}
+	}
+	if unsuccessful > 0 {
+		text += fmt.Sprintf(" (%d unsuccessful)", unsuccessful)
+	}
+	return text + ", most recently"
+}
+
+// newestLines returns the last n lines, after a count of the others.
+func newestLines(lines []Line, n int, noun string) []Line {
+	if earlier := len(lines) - n; earlier > 0 {
+		return append([]Line{{Text: Count(earlier, noun)}}, lines[earlier:]...)
+	}
+	return lines
 }
 
 // conditionRows says what a rollback or restart needs, waits for and interrupts.

@@ -99,7 +99,11 @@ func (s *Service) addBlockers(r *redeployment, cat *workflows.Catalog) error {
 	switch {
 	case err != nil || holder == nil:
 	case holder.Done() && holder.Kept[r.log.name] != "":
-		plan.Blockers = append(plan.Blockers, fmt.Sprintf("Run %s left %s locked. Check what is running there, then use penstock environments free %s.", holder.ID, plan.Environment, plan.Environment))
+		check := "Check what is running there"
+		if holder.HalfDone[r.log.name] {
+			check = "Check what its command changed"
+		}
+		plan.Blockers = append(plan.Blockers, fmt.Sprintf("Run %s left %s locked. %s, then use penstock environments free %s.", holder.ID, plan.Environment, check, plan.Environment))
 	case holder.Done():
 	case canary != nil && r.start.Redeploy.Kind == events.KindRollback && holder.Kept[r.log.name] == "":
 		plan.Cancels = holder.ID
@@ -115,7 +119,7 @@ func (r *redeployment) addTasks() {
 	h, since := r.log.history, r.selection.Sources[0].Origin().Grant
 	for _, t := range h.Tasks {
 		if t.Grant > since {
-			r.plan.Tasks = append(r.plan.Tasks, events.EnvironmentTask{Run: t.Run, State: t.Path, Kind: t.Kind, At: *optionalTimeFromMillis(t.At)})
+			r.plan.Tasks = append(r.plan.Tasks, events.EnvironmentTask{Run: t.Run, State: t.Path, Kind: t.Kind, At: *optionalTimeFromMillis(t.At), Live: t.Live, Outcome: t.Outcome})
 		}
 	}
 	if r.plan.TasksIncomplete = since < h.TasksAfter; r.plan.TasksIncomplete {

@@ -197,12 +197,17 @@ func (s *Service) addKeptLockAdvice(ctx context.Context, w *events.WaitReason) {
 	if err != nil || st == nil || !st.Done() {
 		return
 	}
-	why, kept := st.Kept[s.o.Definitions.Current().Known(w.Environment)]
+	name := s.o.Definitions.Current().Known(w.Environment)
+	why, kept := st.Kept[name]
 	if !kept {
 		return // the lock is about to be released
 	}
 	w.Reason = why
-	w.Next = append(w.Next, "check what is deployed, then run penstock environments free "+w.Environment)
+	check := "check what is deployed"
+	if st.HalfDone[name] {
+		check = "check what the command changed"
+	}
+	w.Next = append(w.Next, check+", then run penstock environments free "+w.Environment)
 }
 
 // addQueuePosition adds to a wait reason the run that holds the awaited lock or key,

@@ -73,6 +73,8 @@ func (o onceTask) send(ctx context.Context, mode string, started func()) (events
 	o.Helper()
 	job, out := workertest.New(o.T, maps.Clone(o.with)), &startWatcher{started: started}
 	job.ID, job.Run, job.Kind, job.Runs, job.Stdout = o.id, "r-1", deploy.RunKind, events.RunsOnce, out
+	notes := &startWatcher{}
+	job.Note = notes
 	job.Artifacts, job.Fence = o.site.Artifacts, events.Fence{Grant: o.grant, Version: 1}
 	if mode == events.ModeStatus {
 		job.ID, job.Mode, job.Fence.Version, job.With["attempt"] = o.id+"-status", mode, 2, o.id
@@ -81,6 +83,9 @@ func (o onceTask) send(ctx context.Context, mode string, started func()) (events
 	result := deploy.NewRun(map[string]deploy.Driver{o.site.Kind: o.site.Driver}).Do(ctx, job)
 	if text := fmt.Sprint(out.String(), result.Error); strings.Contains(text, onceSecret) {
 		o.Errorf("the secret is not redacted: %s", text)
+	}
+	if strings.HasPrefix(notes.String(), "reconnecting") != (mode == events.ModeStatus) {
+		o.Errorf("the log in mode %s starts with %q", mode, notes.String())
 	}
 	return result, out.String()
 }
