@@ -63,7 +63,7 @@ func (h runHandler) Do(ctx context.Context, job *workers.Job) events.Result {
 		return result
 	}
 	if r.Once.Lost {
-		jobReporter{job}.Note("reconnecting to the job that was already started; it does not run again, but its log is repeated from the beginning")
+		jobReporter{job}.Note("reconnecting to the job that was already started; it does not run again, but its log may be repeated from the beginning")
 	}
 	return runner.RunOnce(ctx, r, job.Artifacts, jobReporter{job})
 }
