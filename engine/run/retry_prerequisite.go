@@ -10,18 +10,18 @@ import (
 )
 
 // missingPrerequisiteReason returns why a retry from a state would skip work that the
-// state depends on, or "". That is a task such as a migration on every path to the
-// state, which the run has undone, or a run task that did not succeed.
+// state depends on, or "". That is a run task, such as a migration, on every path to
+// the state, which did not succeed or was undone.
 func (x *step) missingPrerequisiteReason(from string) string {
 	w := x.d.Workflow
 	for _, st := range w.Ordered() {
 		last := lastVisitIndex(x.s.Path, st.Name)
-		if last < 0 || st.Name == from || !dominates(w, st.Name, from) {
+		if last < 0 || st.Name == from || !x.hasRunTask(st) || !dominates(w, st.Name, from) {
 			continue
 		}
 		// leadsToFrom reports whether the workflow itself continues to the state from next.
 		leadsToFrom := func(next ...string) bool { return canReach(w, next, from, map[string]bool{st.Name: true}) }
-		if outcome := x.s.Path[last].Outcome; outcome != events.Succeeded && x.hasRunTask(st) && !leadsToFrom(statesAfter(st, outcome)...) {
+		if outcome := x.s.Path[last].Outcome; outcome != events.Succeeded && !leadsToFrom(statesAfter(st, outcome)...) {
 			return fmt.Sprintf("every path to %s goes through %s, which %s; retry from there", from, st.Name, render.Outcome(outcome))
 		}
 		for _, later := range x.s.Path[last+1:] {
