@@ -63,6 +63,8 @@ type Request struct {
 	// PortOptional means that the driver chose the port in Target, not the user, so the
 	// program need not listen on one.
 	PortOptional bool `json:"portOptional,omitempty"`
+	// Plan is the digest of the plan that the deployment must match, or "".
+	Plan string `json:"plan,omitempty"`
 	// Once is set if the request runs the application once instead of deploying it.
 	Once *Once `json:"once,omitempty"`
 	// Job is the task on this worker, for a driver that runs programs here.
