@@ -164,6 +164,7 @@ func (s Selector) liveDeployments() (live []record.DeploymentEntry) {
 func (s Selector) selectBefore(current *record.DeploymentEntry, changed []record.Artifact) (Selection, error) {
 	sel := Selection{Current: current}
 	changed = slices.Clone(changed)
+	needsNames := len(changed) > 1 // one task deploys several artifacts only by name
 	for d := range s.Deployments {
 		if d.LiveAt == 0 || d.Status == events.DeploymentRolledBack || current != nil && d.Origin().Seq >= current.Origin().Seq {
 			continue
@@ -173,6 +174,9 @@ func (s Selector) selectBefore(current *record.DeploymentEntry, changed []record
 		})
 		if len(restored) == 0 || slices.ContainsFunc(restored, func(a record.Artifact) bool { return s.isExcluded(a, d) }) || sameVersion(current, d, restored) {
 			continue
+		}
+		if needsNames {
+			s.nameImages(restored, changed)
 		}
 		sel.Sources, sel.Artifacts = append(sel.Sources, d), append(sel.Artifacts, restored...)
 		changed = slices.DeleteFunc(changed, func(c record.Artifact) bool {
@@ -195,6 +199,17 @@ func (s Selector) selectBefore(current *record.DeploymentEntry, changed []record
 		sel.Unmatched = append(sel.Unmatched, c.Name)
 	}
 	return sel, nil
+}
+
+// nameImages gives each unnamed image in restored the name of the changed artifact
+// that replaced it.
+func (s Selector) nameImages(restored, changed []record.Artifact) {
+	for i, a := range restored {
+		j := slices.IndexFunc(changed, func(c record.Artifact) bool { return sharesSlot(s.Spec, c, a) })
+		if j >= 0 && a.Name == "" && runs.WithImage(s.Spec, a).Image != "" {
+			restored[i].Name = changed[j].Name
+		}
+	}
 }
 
 // isExcluded reports whether an artifact of d was rolled back or is marked as bad.

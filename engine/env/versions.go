@@ -2,6 +2,7 @@ package env
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -70,6 +71,9 @@ func (e *Environment) Versions(spec *workflows.Environment) *History {
 		return record.LiveArtifact{Artifact: record.Artifact{Ref: artifact, Source: source}, Deployment: ImportedID(run, artifact), Run: run, Since: since}
 	}
 	h.Live = append(h.Live, live(d.Run, d.Artifact, d.Source, d.At))
+	if targetIs(spec, targets.MatchesImages) { // in data format 1, each deployment reset the other images
+		return h
+	}
 	for i, s := range e.Succeeded { // artifacts from other repositories may be live at the same time
 		other := live(s.Run, s.Artifact, s.Source, s.At)
 		taken := slices.ContainsFunc(h.Live, func(l record.LiveArtifact) bool { return sharesSlot(spec, l.Artifact, other.Artifact) })
@@ -83,14 +87,22 @@ func (e *Environment) Versions(spec *workflows.Environment) *History {
 
 // sharesSlot reports whether deploying one of two artifacts replaces the other.
 func sharesSlot(spec *workflows.Environment, a, b record.Artifact) bool {
-	if spec != nil {
-		for kind, settings := range spec.Spec.Target {
-			if settings, _ := settings.(map[string]any); targets.SingleArtifact(kind, settings) {
-				return true
-			}
+	a, b = runs.WithImage(spec, a), runs.WithImage(spec, b)
+	replacesManifests := targetIs(spec, targets.MatchesImages) && (a.Image == "" || b.Image == "")
+	return replacesManifests || targetIs(spec, targets.SingleArtifact) || runs.SameSlot(a, b)
+}
+
+// targetIs reports whether the target of an environment, which may be nil, has a property.
+func targetIs(spec *workflows.Environment, property func(kind string, settings map[string]any) bool) bool {
+	if spec == nil {
+		return false
+	}
+	for kind, settings := range spec.Spec.Target {
+		if settings, _ := settings.(map[string]any); property(kind, settings) {
+			return true
 		}
 	}
-	return runs.SameSlot(a, b)
+	return false
 }
 
 // findRecent returns the recent deployment with the given ID, or nil.
@@ -133,6 +145,9 @@ func (e *Environment) applyReport(r *record.Report) bool {
 	}
 	if r.Deployment != nil {
 		e.recordDeployment(*r.Deployment, r.Ancestry)
+		for i, l := range e.History.Live { // older records lack Image, and the target may have changed
+			e.History.Live[i].Artifact = runs.WithImage(e.spec, l.Artifact)
+		}
 	}
 	return true
 }
@@ -352,7 +367,7 @@ func (e *Environment) rollBackEntry(old, d *record.DeploymentEntry) {
 		if !restored || settingsOnly && old.Settings == d.Settings {
 			continue
 		}
-		h.addRolledBack(record.RolledBack{Deployment: old.ID, Name: a.Name, Digest: events.ArtifactDigest(a.Ref), Commit: a.Source.Commit, Depth: a.Depth,
+		h.addRolledBack(record.RolledBack{Deployment: old.ID, Name: a.Name, Image: a.Image, Digest: events.ArtifactDigest(a.Ref), Commit: a.Source.Commit, Depth: a.Depth,
 			Settings: old.Settings, SettingsOnly: settingsOnly, By: d.Run, At: d.LiveAt})
 		if !settingsOnly {
 			e.revokeSuccess(a.Ref, record.RevokedRolledBack)
@@ -383,7 +398,7 @@ func (e *Environment) undoDeployment(d *record.DeploymentEntry) {
 	}
 	for _, a := range d.Artifacts {
 		if !h.isLive(a.Ref) && d.Kind == events.KindDeploy {
-			h.addRolledBack(record.RolledBack{Deployment: d.ID, Name: a.Name, Digest: events.ArtifactDigest(a.Ref), Commit: a.Source.Commit, Depth: a.Depth,
+			h.addRolledBack(record.RolledBack{Deployment: d.ID, Name: a.Name, Image: a.Image, Digest: events.ArtifactDigest(a.Ref), Commit: a.Source.Commit, Depth: a.Depth,
 				Settings: d.Settings, Undone: true, By: d.Run, At: e.Now})
 			e.revokeSuccess(a.Ref, record.RevokedRolledBack)
 		}
@@ -482,14 +497,17 @@ func (e *Environment) Scope() record.Values {
 	if len(live) == 0 {
 		return scope
 	}
-	named := map[string]any{}
+	named, artifacts := map[string]any{}, map[string]any{}
 	for _, l := range live {
 		if l.Name != "" {
 			named[l.Name] = l.Ref
+		} else if l.Image != "" {
+			artifacts[targets.ImageRepository(l.Ref)] = l.Ref
 		}
 	}
+	maps.Copy(artifacts, named)
 	l := live[len(live)-1]
-	scope["artifact"], scope["artifacts"], scope["run"], scope["at"] = l.Ref, named, l.Run, time.UnixMilli(l.Since).UTC()
+	scope["artifact"], scope["artifacts"], scope["run"], scope["at"] = l.Ref, artifacts, l.Run, time.UnixMilli(l.Since).UTC()
 	if len(named) > 1 { // "artifact" would be ambiguous with several named artifacts
 		delete(scope, "artifact")
 	}

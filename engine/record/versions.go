@@ -12,6 +12,9 @@ type Artifact struct {
 	Ref    string `json:"ref"`            // a digest, or an image with its digest
 	Source Source `json:"source,omitzero"`
 	Depth  int    `json:"depth,omitempty"` // see events.CommitAncestry.Depth
+	// Image is the repository of the image that the artifact replaces. It is set only
+	// for targets that match images; see targets.ReplacedImage.
+	Image string `json:"image,omitempty"`
 	// LabelCommit is the commit that an image claims to come from. It is only displayed;
 	// see events.FactLabelCommit.
 	LabelCommit string `json:"labelCommit,omitempty"`
@@ -134,6 +137,7 @@ type LiveArtifact struct {
 type RolledBack struct {
 	Deployment string `json:"deployment"` // ID of the deployment that was rolled back
 	Name       string `json:"name,omitempty"`
+	Image      string `json:"image,omitempty"` // see Artifact.Image
 	Digest     string `json:"digest"`
 	Commit     string `json:"commit,omitempty"`
 	Depth      int    `json:"depth,omitempty"` // depth of the commit

@@ -130,7 +130,7 @@ func (x *step) candidatesOf(w plannedWork) (candidates []record.Candidate) {
 			c.Reverts = r.Current
 		}
 		if v, err := x.evalData(name, data[name], scope); err == nil && v != nil {
-			c.Artifact = x.artifactOf(name, strings.TrimSpace(record.Text(v)))
+			c.Artifact = x.artifactIn(w.env, name, strings.TrimSpace(record.Text(v)))
 			c.Ancestry = x.ancestryOf(c.Artifact)
 		}
 		candidates = append(candidates, c)

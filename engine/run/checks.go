@@ -157,7 +157,7 @@ func (x *step) deployedArtifacts(env string) (artifacts []string) {
 			named = map[string]string{"": e.Artifact}
 		}
 		for _, name := range sortedKeys(named) {
-			a := x.artifactOf(name, named[name])
+			a := x.artifactIn(env, name, named[name])
 			if !slices.ContainsFunc(newer, func(n record.Artifact) bool { return SameSlot(n, a) }) {
 				newer, artifacts = append(newer, a), append(artifacts, a.Ref)
 			}

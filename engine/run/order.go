@@ -9,10 +9,14 @@ import (
 )
 
 // SameSlot reports whether two artifacts are versions of the same component. Named
-// artifacts are compared by name, and others by repository if both are known.
+// artifacts are compared by name, and images by their repository on a target that
+// matches images. Others are compared by source repository if both are known.
 func SameSlot(a, b record.Artifact) bool {
 	if a.Name != "" && b.Name != "" {
 		return a.Name == b.Name
+	}
+	if (a.Image != "" || b.Image != "") && imageOf(a) != "" && imageOf(b) != "" {
+		return sameImage(a, b)
 	}
 	return a.Source.Repository == "" || b.Source.Repository == "" || SameRepository(a.Source.Repository, b.Source.Repository)
 }
@@ -120,7 +124,7 @@ func isLaterCommit(c record.Candidate, r record.RolledBack) bool {
 
 // sameVersion reports whether a candidate is the version that was rolled back, or a rebuild of it.
 func sameVersion(c record.Candidate, r record.RolledBack) bool {
-	if r.Name != c.Name {
+	if r.Name != c.Name || r.Image != "" && !SameSlot(c.Artifact, record.Artifact{Name: r.Name, Image: r.Image, Ref: r.Digest}) {
 		return false
 	}
 	sameCommit := r.Commit != "" && r.Commit == c.Source.Commit && !r.SettingsOnly

@@ -81,10 +81,10 @@ func (x *step) isStopTask(t *Task) bool {
 // artifactsOf returns what a deploy task deploys, sorted by name.
 func (x *step) artifactsOf(t *Task) (artifacts []record.Artifact) {
 	for _, name := range sortedKeys(t.Named) {
-		artifacts = append(artifacts, x.artifactOf(name, t.Named[name]))
+		artifacts = append(artifacts, x.artifactIn(t.Env, name, t.Named[name]))
 	}
 	if len(artifacts) == 0 && t.Artifact != "" {
-		artifacts = append(artifacts, x.artifactOf("", t.Artifact))
+		artifacts = append(artifacts, x.artifactIn(t.Env, "", t.Artifact))
 	}
 	return artifacts
 }
@@ -231,7 +231,7 @@ func (x *step) reportLive(t *Task, artifact, url string) {
 	case len(t.Named) > 0:
 		x.setLiveNamed(t.Env, x.namedAfterDeploy(t))
 	case artifact != "":
-		d.Artifacts = []record.Artifact{x.artifactOf("", artifact)}
+		d.Artifacts = []record.Artifact{x.artifactIn(t.Env, "", artifact)}
 		if d.Kind == events.KindStop { // an artifact is still running, so the stop failed
 			d.Status, d.LiveAt, d.ServedAt, d.EndedAt = events.DeploymentFailed, 0, 0, x.now
 		}

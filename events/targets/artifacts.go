@@ -1,6 +1,7 @@
 package targets
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -30,8 +31,8 @@ func NamedArtifacts(kind string, settings map[string]any, names []string) (why, 
 		return fmt.Sprintf("the docker target deploys one Compose service, but there are %d artifacts (%s)", len(names), all), "map each name to its service under services in the target"
 	case kind == "local", kind == "docker":
 		return fmt.Sprintf("the %s target runs one artifact, but there are %d (%s)", kind, len(names), all), "use one environment for each artifact, or the docker target with compose"
-	case kind == "kubernetes":
-		return fmt.Sprintf("the kubernetes target does not support multiple artifacts yet, but there are %d (%s)", len(names), all), "use one environment for each artifact, or the git or command target"
+	case kind == "kubernetes" && hasSetting(settings, "image"):
+		return fmt.Sprintf("the kubernetes target replaces one image, but there are %d artifacts (%s)", len(names), all), "remove image from the target, or replace it with images, which maps each name to its image in the manifests"
 	}
 	return "", ""
 }
@@ -70,14 +71,53 @@ func variableConflict(names []string) (why, hint string) {
 // every deployment replaces the one before it, whatever its name.
 func SingleArtifact(kind string, settings map[string]any) bool {
 	switch kind {
-	case "local", "kubernetes":
+	case "local":
 		return true
+	case "kubernetes":
+		return hasSetting(settings, "image")
 	case "docker":
 		return !hasSetting(settings, "services")
 	case "git": // without the "at" setting, each image has its own value in the file
 		return (hasSetting(settings, "at") || hasSetting(settings, "render")) && !hasSetting(settings, "artifacts")
 	}
 	return false
+}
+
+// MatchesImages reports whether a target identifies each image by its repository, so
+// that deploying one image leaves the others live. A file replaces all of them.
+func MatchesImages(kind string, settings map[string]any) bool {
+	return kind == "kubernetes" && !hasSetting(settings, "image")
+}
+
+// ReplacedImage returns the repository of the image that an artifact replaces on a
+// target that matches images. It returns "" for a file and for other targets.
+func ReplacedImage(kind string, settings map[string]any, name, artifact string) string {
+	repository := ImageRepository(artifact)
+	if repository == "" || !MatchesImages(kind, settings) {
+		return ""
+	}
+	images, _ := settings["images"].(map[string]any)
+	if mapped, _ := images[cmp.Or(name, repository)].(string); mapped != "" {
+		return trimImageVersion(mapped)
+	}
+	return repository
+}
+
+// ImageRepository returns an image artifact without its tag and digest, or "" if the
+// artifact is a file.
+func ImageRepository(artifact string) string {
+	if !strings.Contains(artifact, "@") {
+		return ""
+	}
+	return trimImageVersion(artifact)
+}
+
+func trimImageVersion(image string) string {
+	image, _, _ = strings.Cut(image, "@")
+	if i := strings.LastIndexByte(image, ':'); i > strings.LastIndexByte(image, '/') {
+		return image[:i]
+	}
+	return image
 }
 
 // Artifact explains why a target cannot deploy an artifact, or returns "". Only

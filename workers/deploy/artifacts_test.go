@@ -24,7 +24,6 @@ func TestUnsupportedArtifactsFailBeforeTheDriver(t *testing.T) {
 	}{
 		{"local", a, both, "runs one artifact"},
 		{"docker", a, both, "runs one artifact"},
-		{"kubernetes", a, both, "does not support multiple artifacts"},
 		{"local", "shop@" + a, nil, "this artifact is an image"},
 		{"command", a, map[string]any{"web": b}, "is not one of with.artifacts"},
 		{"command", a, map[string]any{"web": a, "worker": "latest"}, "with.artifacts.worker"},

@@ -70,6 +70,9 @@ func (s *Service) compareVersions(name, other string) events.EnvironmentComparis
 	here, there := s.o.Index.Environment(name), s.o.Index.Environment(other)
 	ours := withSources(here.Versions(cat.Environment(name)).Live, there)
 	theirs := withSources(there.Versions(cat.Environment(other)).Live, here)
+	if len(ours) == 1 && len(theirs) == 1 { // an application may use another image repository in each environment
+		ours[0].Image, theirs[0].Image = "", ""
+	}
 	out := events.EnvironmentComparison{Environment: cat.Called(name), With: cat.Called(other), Artifacts: []events.ArtifactComparison{}}
 	for _, a := range ours {
 		c := events.ArtifactComparison{Name: a.Name, Here: new(artifactView(a.Artifact)), Relation: events.RelationUnknown}

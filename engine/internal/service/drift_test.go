@@ -16,6 +16,10 @@ func TestDrift_ReportedAfterGracePeriod(t *testing.T) {
 	twoNames := func(v *events.EnvironmentView) {
 		v.Live = []events.ArtifactView{{Name: "web", Artifact: v1}, {Name: "worker", Artifact: v2}}
 	}
+	const shop, cart = "registry.acme.example/shop", "registry.acme.example/cart"
+	twoImages := func(v *events.EnvironmentView) {
+		v.Live = []events.ArtifactView{{Artifact: shop + ":1.0@" + v1}, {Artifact: cart + "@" + v2}}
+	}
 	named := func(run string, artifacts map[string]string) events.TargetInfo {
 		return events.TargetInfo{Artifact: v2, Artifacts: events.JoinArtifacts(artifacts), Run: run, Instances: 2, Healthy: 2}
 	}
@@ -38,6 +42,9 @@ func TestDrift_ReportedAfterGracePeriod(t *testing.T) {
 		"one name differs":            {sees: named("r1", map[string]string{"web": v1, "worker": v1}), record: twoNames, want: "worker is running sha256:111111111111 instead"},
 		"one name is missing":         {sees: named("r1", map[string]string{"worker": v2}), record: twoNames, want: "web is not running"},
 		"a name from a later run":     {sees: named("r0", map[string]string{"worker": v2}), record: twoNames},
+		"all images match":            {sees: named("r1", map[string]string{shop: shop + "@" + v1, cart: cart + "@" + v2}), record: twoImages},
+		"one image differs":           {sees: named("r1", map[string]string{shop: shop + ":old", cart: cart + "@" + v2}), record: twoImages, want: shop + " is running " + shop + ":old instead"},
+		"one image is missing":        {sees: named("r1", map[string]string{cart: cart + "@" + v2}), record: twoImages, want: shop + " is not running"},
 		"an older worker":             {sees: with(func(t *events.TargetInfo) { t.Artifact = "" })},
 		"an older worker, other run":  {sees: with(func(t *events.TargetInfo) { t.Artifact, t.Run = "", "r2" })},
 		"a deployment under way":      {sees: with(func(t *events.TargetInfo) { t.Artifact = v2 }), record: func(v *events.EnvironmentView) { v.Holder = "r3" }},

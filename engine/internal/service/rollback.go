@@ -227,9 +227,19 @@ func (s *Service) selectVersion(ctx context.Context, who Principal, kind, name, 
 	case err != nil && r.selection.Current.Status == events.DeploymentInProgress:
 		return nil, notFoundErrorf(events.MissingDeployment, "%s has no earlier version to roll back to; to stop the deployment that is in progress, use penstock cancel %s", called, r.selection.Current.Run)
 	case err != nil:
-		return nil, notFoundErrorf(events.MissingDeployment, "%s has no earlier version to roll back to, apart from any that were rolled back or marked as bad; deploy a fix, or choose a version from penstock history %s with --to", called, called)
+		return nil, notFoundErrorf(events.MissingDeployment, "%s has no earlier version%s to roll back to, apart from any that were rolled back or marked as bad; deploy a fix, or choose a version from penstock history %s with --to",
+			called, prefixIfSet(" of ", unnamedImage(r.selection.Current)), called)
 	}
 	return r, nil
+}
+
+// unnamedImage returns the repository of the one image that a deployment set on a
+// target that matches images, or "".
+func unnamedImage(d *record.DeploymentEntry) string {
+	if len(d.Artifacts) != 1 || d.Artifacts[0].Name != "" || d.Artifacts[0].Image == "" {
+		return ""
+	}
+	return targets.ImageRepository(d.Artifacts[0].Ref)
 }
 
 // checkHolderReports rejects a rollback or restart if the lock holder got the lock

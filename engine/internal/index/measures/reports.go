@@ -79,7 +79,7 @@ func (r *reports) result() (list []Deployment) {
 		}
 		var artifacts []Artifact
 		for _, a := range e.Artifacts {
-			artifacts = append(artifacts, Artifact{a.Name, events.ArtifactDigest(a.Ref), a.Source.Repository, a.Source.Commit})
+			artifacts = append(artifacts, Artifact{cmp.Or(a.Name, a.Image), events.ArtifactDigest(a.Ref), a.Source.Repository, a.Source.Commit})
 		}
 		d.setArtifacts(artifacts)
 		switch ended := e.Status == events.DeploymentFailed || e.Status == events.DeploymentRolledBack; {
