@@ -98,6 +98,9 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 	if err := checkArtifacts(r, job.Environment); err != nil {
 		return failWithoutChanges("invalid_target", err.Error(), false)
 	}
+	if _, canPlan := driver.(Planner); r.Plan != "" && !canPlan {
+		return failWithoutChanges("invalid_target", cannotPlanMessage(job.Environment), false)
+	}
 	if !r.Removes() {
 		r.Values, err = job.Secrets(ctx)
 	}

@@ -268,6 +268,7 @@ func (r *Request) readInputs(with map[string]any) error {
 		Action    string            `json:"action"`
 		Weight    int               `json:"weight"`
 		Step      int               `json:"step"`
+		Plan      string            `json:"plan"` // see readPlan
 		Settings
 	}
 	if err := Decode(with, &in); err != nil {
@@ -283,6 +284,9 @@ func (r *Request) readInputs(with map[string]any) error {
 		r.Action, r.Undo, r.Artifact = in.Action, in.Artifact, ""
 	default:
 		errs = append(errs, fmt.Errorf("with.action: %q is neither %q nor %q", in.Action, ActionStop, ActionRemove))
+	}
+	if err := r.readPlan(with); err != nil {
+		errs = append(errs, err)
 	}
 	if in.Weight < 0 || in.Weight > 100 {
 		errs = append(errs, fmt.Errorf("with.weight: %d is not a percentage", in.Weight))
