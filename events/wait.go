@@ -89,6 +89,9 @@ type WaitReason struct {
 	// set only in responses to run.get and run.why.
 	People []PersonView `json:"people,omitempty"`
 	Seats  []SeatView   `json:"seats,omitempty"` // how many approvals the quorum needs from each role
+	// Plans has the deployment plans that an approval is bound to. It is set only in
+	// responses to run.get and run.why.
+	Plans []PlanView `json:"plans,omitempty"`
 
 	// Code identifies a special case of the kind: blocked, starting, stopping,
 	// undefined, cannotStart, eventError, transitionError, invariant, flagOff,

@@ -48,6 +48,7 @@ func (k *docChecker) checkControlFlow(w *Workflow) {
 	k.checkLoops(f, k.checkTermination(f))
 	k.checkOutputReads(f)
 	k.checkStateOrder(f)
+	k.checkBoundPlans(f)
 	k.checkConstantMembers(f)
 	k.checkLockOrder(f)
 	k.checkApprovalRules(w)

@@ -75,7 +75,7 @@ func (f *flowGraph) lockRequests(s *State) []lockRequest {
 			}
 			continue
 		}
-		if d := b.Rollout(); d != nil && d.Resume != "" {
+		if d := b.Rollout(); d != nil && d.Resume != "" || f.catalog.isPlanTask(b) {
 			continue
 		}
 		places, _ := f.catalog.bodyEnvironments(b, s.ForEach)
@@ -104,8 +104,10 @@ func childEnvironments(c *Catalog, name string, seen map[string]bool) []string {
 			if b.Workflow != nil {
 				found = append(found, childEnvironments(c, b.Workflow.Name, seen)...)
 			}
-			places, _ := c.bodyEnvironments(b, s.ForEach)
-			found = append(found, places...)
+			if !c.isPlanTask(b) {
+				places, _ := c.bodyEnvironments(b, s.ForEach)
+				found = append(found, places...)
+			}
 		}
 	}
 	slices.Sort(found)

@@ -114,7 +114,7 @@ func (x *expander) expandBody(path string, b *Body, as string) {
 		return
 	}
 	x.expandActivity(path, b.Doing())
-	if b.Deploy == nil && b.Environment != "" {
+	if b.Deploy == nil && b.Environment != "" && !x.catalog.isPlanTask(b) {
 		x.describeEnvironment(path, b.Environment, as)
 	}
 }

@@ -47,7 +47,7 @@ func ShippedKinds() map[string]*TaskKind {
 		"deploy": {Runs: events.RunsOnce, Status: true,
 			Inputs: map[string]string{"artifact": "string", "strategy": "string", "args": "list(string)?", "env": "map(string)?",
 				"health": "string?", "healthCommand": "list(string)?", "sticky": "bool?", "preview": "string?", "healthTimeout": "duration?", "bake": "duration?", "drain": "duration?", "instances": "int?",
-				"healthHeaders": "map(string)?", "healthStatus": "int?", "healthInterval": "duration?",
+				"healthHeaders": "map(string)?", "healthStatus": "int?", "healthInterval": "duration?", "plan": "string?",
 				"artifacts": "map(string)?", "keep": "list(string)?", // set by the engine
 				"action": "string?",                                  // "stop" or "remove" takes the artifact down
 				"weight": "int?", "step": "int?", "undo": "string?"}, // set by the engine: traffic share, canary step, and the artifact to roll back
@@ -74,6 +74,7 @@ func ShippedKinds() map[string]*TaskKind {
 	} {
 		kinds[name] = &TaskKind{Metadata: Metadata{Name: name, Description: "built into Penstock"}, Spec: spec}
 	}
+	kinds[planKind] = &TaskKind{Metadata: Metadata{Name: planKind, Description: "built into Penstock"}, Spec: planKindSpec(kinds["deploy"].Spec)}
 	return kinds
 }
 
@@ -146,10 +147,15 @@ var builtinInputDocs = map[string]map[string]string{
 		"sticky":         "Whether a cookie keeps each user on the instance that first served them. Default: false.",
 		"preview":        "A header, such as 'X-Preview: yes', that routes a request to the canary regardless of its weight.",
 		"instances":      "Number of instances. Default: 1.",
+		"plan":           "Digest from a plan task. The deployment fails with plan_changed, before it changes anything, if it no longer matches that plan.",
 		"weight":         "Percentage of traffic for a canary. Set by the engine.",
 		"step":           "Number of the canary step. Set by the engine.",
 		"undo":           "Artifact to roll back. Set by the engine.",
 		"action":         "Set by the engine for penstock environments stop and remove.",
+	},
+	"plan": { // see ShippedInput for the other inputs
+		"artifact":  "Digest of the artifact to deploy. Either artifact or artifacts is required.",
+		"artifacts": "The deployment's named artifacts. Other names stay at their live version.",
 	},
 	"run": {
 		"artifact": "Digest of the artifact to run. Default: the one that is live in the environment.",
@@ -193,7 +199,7 @@ func ShowsInput(kind, input string) string {
 		return "other users of the host can see program arguments; pass it in env of a command task"
 	case "build.buildArgs", "build.stage":
 		return "it is visible in the docker command's arguments and in the image's history; pass it in buildSecrets"
-	case "deploy.args", "run.args", "run.command":
+	case "deploy.args", "plan.args", "run.args", "run.command":
 		return "other users of the host can see program arguments; pass it in env"
 	case "notify.channel", "notify.title", "notify.text", "notify.markup":
 		return "notifications are visible to their recipients"
@@ -202,12 +208,18 @@ func ShowsInput(kind, input string) string {
 }
 
 // ShippedInput returns the description of an input of a built-in kind.
-func ShippedInput(kind, input string) string { return builtinInputDocs[kind][input] }
+func ShippedInput(kind, input string) string {
+	doc := builtinInputDocs[kind][input]
+	if doc == "" && kind == planKind && builtinKinds[planKind].Spec.Inputs[input] != "" {
+		return "The same value as in the deployment."
+	}
+	return doc
+}
 
 func (k *docChecker) checkTaskKind(t *TaskKind) {
 	if t.Metadata.Name == "image" || t.Metadata.Name == runKind { // only a warning, because existing files define their own kinds with these names
 		k.warnAtKey("metadata.name", "shipped-kind", "choose another name to use both", "task kind %q replaces the built-in kind", t.Metadata.Name)
-	} else if ShippedKinds()[t.Metadata.Name] != nil {
+	} else if ShippedKinds()[t.Metadata.Name] != nil && t.Metadata.Name != planKind { // the infrastructure starter defines its own plan
 		k.errorAtValue("metadata.name", "shipped-kind", "choose another name", "task kind %q is built in and cannot be redefined", t.Metadata.Name)
 	}
 	for _, side := range []struct {

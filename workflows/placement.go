@@ -95,7 +95,7 @@ func (c *Catalog) TellsAuthors(w *Workflow) bool {
 	for _, w := range append(c.StartedBy(w), w) {
 		for _, s := range w.Spec.States {
 			for _, b := range s.Bodies() {
-				if b.Task == "build" || b.Task == "image" || b.Task != "" && (builtinKinds[b.Task] == nil || b.Task == runKind && !c.Kinds[runKind].IsBuiltinRun()) {
+				if b.Task == "build" || b.Task == "image" || b.Task != "" && (builtinKinds[b.Task] == nil || b.Task == runKind && !c.Kinds[runKind].IsBuiltinRun() || b.Task == planKind && !c.isPlanTask(b)) {
 					return true
 				}
 			}

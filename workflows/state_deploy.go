@@ -197,6 +197,7 @@ func (k *docChecker) checkDeploy(w *Workflow, path string, b *Body, each *ForEac
 	k.checkTaskOutputs(path, a)
 	k.checkSteps(w, at, b)
 	k.checkTargetSupport(at, b, each)
+	k.checkPlannedDeploy(at, b, each)
 }
 
 // checkTargetSupport checks that each target supports the deployment's strategy,

@@ -68,6 +68,7 @@ func (k *docChecker) checkActivity(path string, a *Activity, each *ForEach) {
 	k.warnUnlistedSecretRefs(path+".with", a)
 	k.checkUndo(path+".undo", a)
 	k.checkRunTasks(path, a, each)
+	k.checkPlanTask(path, a, each)
 	if a.Task == "" || !requireKnownKey(k, path+".task", refTaskKind, a.Task, k.catalog.Kinds) {
 		return
 	}
@@ -221,7 +222,7 @@ func (k *docChecker) checkTaskOutputs(path string, a *Activity) {
 // warnUnlistedSecretRefs warns about secret:NAME environment variables whose secret
 // the task does not request.
 func (k *docChecker) warnUnlistedSecretRefs(path string, a *Activity) {
-	if a.With["env"] == nil || a.Task != "command" && a.Task != "deploy" && !k.catalog.Kinds[a.Task].IsBuiltinRun() {
+	if a.With["env"] == nil || a.Task != "command" && a.Task != "deploy" && !k.catalog.Kinds[a.Task].IsBuiltinRun() && !k.catalog.Kinds[a.Task].IsBuiltinPlan() {
 		return
 	}
 	env, _ := a.With["env"].Value.(map[string]any)

@@ -266,6 +266,7 @@ func (k *docChecker) checkWorkflow(w *Workflow) {
 		}
 		k.checkActivity(path, &f.Activity, nil)
 		k.checkFinallyRun(path, &f.Activity)
+		k.checkFinallyPlan(path, &f.Activity)
 		k.checkRetries(path, &f.Activity)
 		k.checkPool(w, path, &Body{Activity: f.Activity}, nil)
 	}

@@ -113,6 +113,9 @@ type Input struct {
 	// run's input.
 	Marks    []Mark            `json:"marks,omitempty"`
 	Deployed map[string]Values `json:"deployed,omitempty"`
+	// LiveNames holds the live named artifacts of the environments for which the run
+	// plans a deployment of named artifacts. The partition owner adds it, too.
+	LiveNames map[string]map[string]string `json:"liveNames,omitempty"`
 
 	// Clock is the wall-clock time in Unix milliseconds. It is set if the record's time
 	// is significantly ahead of it because a clock was wrong. Windows, freezes, holds

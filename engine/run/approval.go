@@ -450,6 +450,7 @@ func (x *step) approvalContent(a *Approval) (digest string, bound map[string]str
 		}
 	}
 	of := record.Values{"run": x.s.ID, "definition": x.s.Def, "state": a.State, "visit": int64(a.Visit), "binds": binds, "artifacts": artifacts}
+	x.bindPlans(a, of, bound)
 	if t := x.rolloutAwaitingApproval(); a.Step > 0 && t != nil && len(t.Named) > 0 {
 		of["named"] = toAnyMap(t.Named)
 	}

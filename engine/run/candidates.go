@@ -158,7 +158,7 @@ func (x *step) settingsFingerprint(w plannedWork) string {
 	}
 	a, settings := w.body.Doing(), record.Values{}
 	for name, d := range a.With {
-		if name == "artifact" || name == "strategy" {
+		if !isDeploySetting(name) {
 			continue
 		}
 		refs := slices.DeleteFunc(slices.Clone(d.Refs()), func(ref []string) bool {
@@ -167,6 +167,12 @@ func (x *step) settingsFingerprint(w plannedWork) string {
 		settings[name] = []any{workflows.Normal(d.Value), map[string]any(record.Cut(x.scopeLookup(w.scope()), refs))}
 	}
 	return record.Derive(valuesDigest(settings), strings.Join(a.Secrets, ","))
+}
+
+// isDeploySetting reports whether an input of a deployment is a setting, which a
+// rollback or restart restores.
+func isDeploySetting(input string) bool {
+	return input != "artifact" && input != "strategy" && input != planInput
 }
 
 // readsSecret reports whether a reference can reach a secret input.

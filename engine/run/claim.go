@@ -178,7 +178,9 @@ func (x *step) stateEnvironments(st *workflows.State) []string {
 		if st.ForEach != nil {
 			break // forEach members release their locks individually
 		}
-		used[x.d.Now.Known(b.Environment)] = true
+		if !x.isPlanKind(b.Task) {
+			used[x.d.Now.Known(b.Environment)] = true
+		}
 		if d := b.Rollout(); d != nil {
 			used[x.d.Now.Known(d.Environment)] = true
 		}

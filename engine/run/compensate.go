@@ -277,7 +277,7 @@ func (x *step) undoActivity(path, member string) workflows.Activity {
 	if u == nil {
 		with := maps.Clone(of.With)
 		maps.DeleteFunc(with, func(key string, _ *workflows.Data) bool {
-			return key == "artifact" || strings.HasPrefix(key, namedInputPrefix)
+			return key == "artifact" || key == planInput && of.Task == "deploy" || strings.HasPrefix(key, namedInputPrefix)
 		})
 		return workflows.Activity{Task: of.Task, With: with, Environment: of.Environment, Secrets: of.Secrets, Pool: of.Pool,
 			StartTimeout: cmp.Or(of.StartTimeout, workflows.Duration(undoStartTimeout)), Timeout: cmp.Or(of.Timeout, workflows.Duration(undoTimeout))}
@@ -296,8 +296,11 @@ func (x *step) addUndoInputs(t *Task, with map[string]any) {
 }
 
 // environmentOf returns the environment of a task or, for a sample, that of its
-// deployment.
+// deployment. A plan task has one although it does not enter it.
 func (x *step) environmentOf(t *Task) string {
+	if x.isPlanKind(t.Kind) {
+		return x.taskActivity(t).Environment
+	}
 	if t.Env != "" || t.Of == "" {
 		return t.Env
 	}

@@ -166,6 +166,7 @@ func (x *step) renderNotification(n *Note) (events.Happening, error) {
 		if i := slices.IndexFunc(reasons, func(r events.WaitReason) bool { return r.What == events.WaitApproval }); i >= 0 {
 			why["can"] = workflows.Normal(reasons[i].Can)
 		}
+		lines = append(lines, x.planSummaryLines(a)...)
 		lines = append(lines, asked, why["command"].(string))
 	}
 	if x.s.Core == 0 {

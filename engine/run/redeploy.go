@@ -112,7 +112,7 @@ func (d Definitions) redeployBody(r *record.Redeploy) workflows.Body {
 // isReevaluated reports whether a setting is evaluated again rather than reused,
 // because it reads the environment or a secret input.
 func isReevaluated(w *workflows.Workflow, name string, d *workflows.Data) bool {
-	return name != "artifact" && name != "strategy" && slices.ContainsFunc(d.Refs(), func(ref []string) bool { return ref[0] == "env" || readsSecret(w, ref) })
+	return isDeploySetting(name) && slices.ContainsFunc(d.Refs(), func(ref []string) bool { return ref[0] == "env" || readsSecret(w, ref) })
 }
 
 // guardApproval returns the definition of an approval that the original deployment

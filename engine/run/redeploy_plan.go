@@ -49,7 +49,7 @@ func PrepareRedeploy(d Definitions, o Original, r record.Redeploy) (start record
 	}
 	for name, data := range body.Doing().With {
 		value, ok := o.Task.With[name]
-		if s.Redeploy == nil && ok && name != "artifact" && name != "strategy" && !isReevaluated(w, name, data) {
+		if s.Redeploy == nil && ok && isDeploySetting(name) && !isReevaluated(w, name, data) {
 			setEntry(&r.With, name, value)
 		}
 	}

@@ -204,7 +204,7 @@ func (x *step) pruneUnreadOutputs(last int64) {
 	}
 	for _, p := range x.s.Path {
 		outputs, ok := x.s.Values[p.State].(map[string]any)
-		if p.Out != last || p.State == x.s.At || !ok || x.s.Whole[p.State] > 0 {
+		if p.Out != last || p.State == x.s.At || !ok || x.s.Whole[p.State] > 0 || x.makesPlan(x.d.Workflow.Spec.States[p.State]) { // approvals show a plan's changes
 			continue
 		}
 		if kept, less := x.pruneValues([]string{p.State}, outputs); less {

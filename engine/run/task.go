@@ -32,6 +32,9 @@ func (x *step) beginTask(path string, b *workflows.Body, member string) *Task {
 	a := x.bodyActivity(b, x.memberVariable(path), member)
 	t := &Task{Path: path, Kind: a.Task, Pool: cmp.Or(a.Pool, events.DefaultPool), Runs: x.runsMode(a.Task), Env: a.Environment,
 		Attempt: 1, Deploys: a.Task == "deploy" || b.Release != nil, Closing: x.s.Phase == phaseFinally, Member: member}
+	if x.isPlanKind(t.Kind) {
+		t.Env = ""
+	}
 	x.s.Tasks = append(x.s.Tasks, t)
 	if len(x.rolloutSteps(t)) > 0 {
 		t.Roll = &Roll{}
@@ -67,6 +70,10 @@ func (x *step) queueTask(t *Task) {
 		return
 	}
 	a := x.taskActivity(t)
+	if x.isPlanKind(t.Kind) && x.d.Now.Environment(a.Environment) == nil {
+		x.dropTask(t, events.Failed, x.deletedEnvironmentError(a.Environment))
+		return
+	}
 	with, err := x.evalTaskInputs(t, a)
 	if err != nil {
 		x.dropTask(t, events.Failed, &events.TaskError{Code: events.CodeRuleError, Message: err.Error()})
@@ -126,7 +133,7 @@ func (x *step) emitQueued(t *Task) {
 // affects nobody: the kind is repeatable, and the task has no environment to lock,
 // no effect to record first, no secret inputs and no start timeout.
 func (x *step) mayStartWithoutGrant(t *Task, a *workflows.Activity) bool {
-	if t.Runs != events.RunsRepeatable || t.Env != "" || t.Of != "" || t.Lost != "" || a.StartTimeout > 0 {
+	if t.Runs != events.RunsRepeatable || x.environmentOf(t) != "" || t.Of != "" || t.Lost != "" || a.StartTimeout > 0 {
 		return false
 	}
 	b := x.bodyAt(t.definitionPath())
@@ -153,8 +160,8 @@ func (x *step) evalTaskInputs(t *Task, a workflows.Activity) (map[string]any, er
 	with := map[string]any{}
 	extra := x.memberScope(t)
 	x.addUndoneOutputs(t, extra)
-	if t.Env != "" {
-		env := x.envScope(t.Env)
+	if t.Env != "" || x.isPlanKind(t.Kind) {
+		env := x.envScope(x.environmentOf(t))
 		if p := x.environmentSnapshot(t); p != nil {
 			env["config"] = orEmptyMap(p.Config)
 		}
@@ -180,6 +187,9 @@ func (x *step) evalTaskInputs(t *Task, a workflows.Activity) (map[string]any, er
 	}
 	x.addDeployInputs(t, with)
 	x.addUndoInputs(t, with)
+	if err := x.addPlanInputs(t, a, with); err != nil {
+		return nil, err
+	}
 	return with, x.addRunArtifact(t, a, with)
 }
 

@@ -150,7 +150,7 @@ func (x *step) explainTask(t *Task) (events.WaitReason, bool) {
 		x.explainEnvironmentWait(t, &r)
 	case taskQueued:
 		r.What, r.Since, r.Until = events.WaitWorker, timePtr(t.QueuedAt), timePtr(t.StartBy)
-		r.Kind, r.Pool, r.Next = t.Kind, t.Pool, startWorkerCommands(t.Kind, t.Pool)
+		r.Kind, r.Pool, r.Next = t.Kind, t.Pool, startWorkerCommands(t.Kind, t.Pool, t.Kind == "plan" && !x.isPlanKind(t.Kind))
 		x.addTaskPurpose(t, &r)
 	case taskRunning:
 		r.What, r.Since, r.Until = events.WaitTask, timePtr(t.BeganAt), timePtr(t.RunBy)
@@ -215,14 +215,15 @@ func Moment(ms, now int64) string {
 var builtinTaskKinds = workflows.ShippedKinds()
 
 // startWorkerCommands returns the commands that start a worker of a kind in a pool.
-// A kind that is not built in needs its own program.
-func startWorkerCommands(kind, pool string) []string {
+// A kind that is not built in needs its own program, as does a custom kind that
+// replaces a built-in one.
+func startWorkerCommands(kind, pool string, replaced bool) []string {
 	command, credential := "penstock worker --kinds "+kind, ""
 	var before []string
 	if pool != events.DefaultPool {
 		before, credential = []string{fmt.Sprintf("penstock auth worker add NAME --pool %s --out worker.json", pool)}, " --credential worker.json"
 	}
-	if builtinTaskKinds[kind] == nil {
+	if builtinTaskKinds[kind] == nil || replaced {
 		return append(before, fmt.Sprintf("penstock worker exec --kind %s%s -- PROGRAM", kind, credential))
 	}
 	return append(before, command+credential)

@@ -34,6 +34,9 @@ func (x *step) explainApproval(a *Approval) events.WaitReason {
 	}
 	r.Rule, r.Have = strings.Join(rules, "; "), x.describeDecisions(a)
 	r.Seats, r.Environments, r.RecheckAt = x.seatViews(a), x.displayEnvNames(a.About()...), x.recheckTime(x.approvalReadsNow(a))
+	if x.forQuery && !x.summaryOnly {
+		r.Plans = x.planViews(a)
+	}
 	if barred := x.blockingRules(a); len(barred) > 0 {
 		r.Code, r.Reason = events.WaitCodeBlocked, joinWithSemicolons(barred)
 		return r

@@ -91,7 +91,7 @@ func TestStartWorkerCommands(t *testing.T) {
 		{"gopher", events.DefaultPool, "penstock worker exec --kind gopher -- PROGRAM"},
 		{"build", "mac", "penstock auth worker add NAME --pool mac --out worker.json; penstock worker --kinds build --credential worker.json"},
 	} {
-		if got := strings.Join(startWorkerCommands(c.kind, c.pool), "; "); got != c.want {
+		if got := strings.Join(startWorkerCommands(c.kind, c.pool, false), "; "); got != c.want {
 			t.Errorf("%s in pool %s: %s", c.kind, c.pool, got)
 		}
 	}

@@ -263,7 +263,7 @@ func (w *simulation) applyRunInput(a *aggregate, in record.Input) record.Answer 
 		in.Start = new(*in.Start)
 		in.Start.Core, in.Start.Quotes = run.CoreVersion, true
 	}
-	in.Deployed = w.liveVersions(a.defs, prev)
+	in.Deployed, in.LiveNames = w.liveVersions(a.defs, prev), w.liveNames(a.defs)
 	t := run.Step(a.defs, prev, a.version+1, in, w.now)
 	if !t.Record {
 		return t.Answer

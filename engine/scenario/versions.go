@@ -64,6 +64,15 @@ func (w *simulation) liveVersions(d run.Definitions, s *run.State) map[string]re
 	return versions
 }
 
+// liveNames returns the live named artifacts that the plan tasks of a run need.
+func (w *simulation) liveNames(d run.Definitions) map[string]map[string]string {
+	names := map[string]map[string]string{}
+	for _, name := range d.Now.PlannedWithNames(d.Workflow, d.Kinds) {
+		names[name] = w.environment(name).LiveNames()
+	}
+	return names
+}
+
 // withLiveVersions gives a live version to every environment that the workflow reads
 // with deployed(), including the named artifacts that it reads.
 func (g *generator) withLiveVersions(spec *workflows.ScenarioSpec) {

@@ -240,7 +240,9 @@ func (d *differ) diffDeploy(a, b *workflows.Deploy) {
 	d.diffField("strategy", a.Strategy, b.Strategy, neverWeakens)
 	d.diffField("artifact", a.Artifact, b.Artifact, neverWeakens)
 	d.diffDataMap("artifact", a.Artifacts, b.Artifacts)
-	d.diffDataMap("with", a.With, b.With)
+	for _, name := range unionKeys(a.With, b.With) {
+		d.diffField("with "+name, a.With[name], b.With[name], weakensWhen{removed: name == "plan"})
+	}
 	d.diffRollout(a, b)
 }
 

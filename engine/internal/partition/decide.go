@@ -218,7 +218,13 @@ func (o *Owner) liveDeployments(d run.Definitions) map[string]*record.Deployment
 // addVersions adds to a run's input the live versions that the run may read, and the
 // marks that flag any artifacts it could deploy as bad.
 func (o *Owner) addVersions(d run.Definitions, prev *run.State, in *record.Input) {
-	in.Deployed, in.Marks = nil, nil
+	in.Deployed, in.Marks, in.LiveNames = nil, nil, nil
+	for _, name := range d.Now.PlannedWithNames(d.Workflow, d.Kinds) {
+		if in.LiveNames == nil {
+			in.LiveNames = map[string]map[string]string{}
+		}
+		in.LiveNames[name] = o.o.Versions.Environment(name).LiveNames()
+	}
 	for _, name := range run.UnreadEnvironments(d, prev) {
 		if in.Deployed == nil {
 			in.Deployed = map[string]record.Values{}

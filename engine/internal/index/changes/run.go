@@ -265,8 +265,11 @@ func (r *Run) releaseFinished(at time.Time, h *events.Happening) {
 }
 
 // canChange reports whether a task can change something: it works in an
-// environment or must not run twice.
+// environment or must not run twice. The built-in kind "plan" only reads.
 func canChange(t *events.Task) bool {
+	if t.Kind == "plan" && t.KindDigest == "" && t.Runs == events.RunsRepeatable {
+		return false
+	}
 	return t.Mode != events.ModeStatus && (t.Environment != nil || t.Runs == events.RunsOnce)
 }
 
