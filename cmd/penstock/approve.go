@@ -303,6 +303,9 @@ func (a *app) printApprovalSummary(run events.RunView, r events.WaitReason, chan
 	}
 	printFields(a.stderr, "", append(shown, "Rule", r.Rule, "Received", strings.Join(a.localizeDecisionTimes(r.Have, run.Decisions), "; "),
 		"Status", strings.Join(r.Missing, "; "), "Deadline", a.formatRelativeTime(r.Until, "left"), "Content", r.Content)...)
+	for _, p := range r.Plans {
+		printPlan(a.stderr, run.ID, p)
+	}
 }
 
 // maxCommits is the maximum number of commits in an approval summary.

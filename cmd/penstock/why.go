@@ -57,6 +57,9 @@ func (a *app) printWhy(why events.WhyView) {
 	}
 	for _, r := range why.Waiting {
 		a.printWaitReason(r, why.Run.Decisions)
+		for _, p := range r.Plans {
+			printPlanSummary(a.stdout, why.Run.ID, p)
+		}
 	}
 	a.printOverrides(why.Run.Glass)
 	a.printUndelivered(why.Run.Untold)

@@ -38,6 +38,8 @@ import (
 
 // workerOptions are the flags of both worker commands.
 type workerOptions struct {
+	planImplied bool // the kind plan comes with deploy, and was not requested by name
+
 	dir, targets, name string
 	slots              int
 	drain              time.Duration
@@ -59,7 +61,7 @@ func (a *app) workerCommand() *cobra.Command {
 	var kinds string
 	cmd := &cobra.Command{
 		Use:   "worker",
-		Short: "Run tasks: build, image, test, scan, deploy, run, sample, notify, command",
+		Short: "Run tasks: build, image, test, scan, plan, deploy, run, sample, notify, command",
 		Long: `Receives tasks and runs each in its own directory. A worker can run on any host
 that can reach the server, with its own credential (penstock auth worker add).
 After SIGTERM, running tasks finish; a second SIGTERM stops it immediately.`,
@@ -76,6 +78,7 @@ After SIGTERM, running tasks finish; a second SIGTERM stops it immediately.`,
 			if err != nil {
 				return err
 			}
+			o.planImplied = !slices.Contains(splitList(kinds), "plan") && served["deploy"] != nil
 			if served["deploy"] != nil || served["run"] != nil {
 				go a.monitorTargets(cmd.Context(), to)
 				o.deployTargets = to
@@ -173,6 +176,7 @@ func builtinHandlers(kinds []string, to *targetDrivers) (map[string]workers.Hand
 		"test":    test.New(test.Options{}),
 		"scan":    scan.New(scan.Options{}),
 		"deploy":  deploy.New(to.byName()),
+		"plan":    deploy.NewPlan(to.byName()),
 		"run":     deploy.NewRun(to.byName()),
 		"notify":  notify.New(notify.Options{}),
 		"command": command.Handler{},
@@ -188,6 +192,9 @@ func builtinHandlers(kinds []string, to *targetDrivers) (map[string]workers.Hand
 				withHint("for a custom kind: penstock worker exec --kind %s -- COMMAND", k)
 		}
 		served[k] = all[k]
+	}
+	if served["deploy"] != nil { // a plan needs the same access to the target
+		served["plan"] = all["plan"]
 	}
 	return served, nil
 }
@@ -209,6 +216,10 @@ func (a *app) runWorker(ctx context.Context, o workerOptions, kinds map[string]w
 		return err
 	}
 	defer conn.Close()
+	if o.planImplied && conn.Tasks(cmp.Or(cred.Pool, events.DefaultPool), "plan").Denied(ctx) {
+		a.noteOrLog(log, "worker is not serving plan, because its credential does not allow that kind")
+		delete(kinds, "plan")
+	}
 	options := workers.Options{Conn: workers.OnBus(conn), Kinds: kinds, Pool: cred.Pool, Concurrency: o.slots,
 		Dir: o.dir, Name: o.name, Version: engine.Version(), DrainTimeout: o.drain, Log: log}
 	if to := o.deployTargets; to != nil {

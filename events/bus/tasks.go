@@ -86,6 +86,14 @@ func (s *TaskSource) Fetch(ctx context.Context, n int, wait time.Duration) ([]*T
 	}
 }
 
+// Denied reports whether the bus denies this credential the source's tasks. It is false
+// if the bus does not respond.
+func (s *TaskSource) Denied(ctx context.Context) bool {
+	_, err := s.lookupConsumer(ctx)
+	refusal, ok := errors.AsType[*Refusal](err)
+	return ok && refusal.Code == events.CodeDenied
+}
+
 func fetchBatch(c jetstream.Consumer, n int, wait time.Duration) (jetstream.MessageBatch, error) {
 	if wait <= 0 {
 		return c.FetchNoWait(n)

@@ -52,7 +52,11 @@ func (a *App) buildRunMessage(ctx context.Context, ask connect.Ask, run *events.
 	if open == nil {
 		return m
 	}
-	m.blocks = append(m.blocks, sectionBlock(a.describeChanges(ctx, ask, run, open)...), sectionBlock(describeRequirements(run, open)...))
+	m.blocks = append(m.blocks, sectionBlock(a.describeChanges(ctx, ask, run, open)...))
+	if len(open.Plans) > 0 {
+		m.blocks = append(m.blocks, sectionBlock(describePlans(run, open.Plans)...))
+	}
+	m.blocks = append(m.blocks, sectionBlock(describeRequirements(run, open)...))
 	if len(open.Can) > 0 {
 		m.blocks = append(m.blocks, a.approvalButtons(run, open, ""))
 	}
@@ -134,6 +138,21 @@ func (a *App) describeChanges(ctx context.Context, ask connect.Ask, run *events.
 		all = append(all, ":warning: "+escapeLine(warning))
 	}
 	return all
+}
+
+// maxPlanObjects is the maximum number of objects that a message lists for all plans.
+const maxPlanObjects = 10
+
+// describePlans lists the objects that plans change. It omits the diffs, because members
+// of the channel may not have permission to read the run.
+func describePlans(run *events.RunView, plans []events.PlanView) (all []string) {
+	for _, p := range plans {
+		all = append(all, "*"+escapeLine(render.Plan(p))+"*")
+		for _, object := range render.PlanObjects(p, maxPlanObjects/len(plans)) {
+			all = append(all, "• "+escapeLine(object))
+		}
+	}
+	return append(all, "Review the diffs in the console, or with `penstock approve "+escapeLine(run.ID)+"`.")
 }
 
 func shortCommit(commit string) string { return escapeLine(commit[:min(len(commit), 7)]) }
