@@ -56,7 +56,7 @@ spec: {roles: {release-manager: {users: [marta, li, jonas]}}}
 `
 
 func TestDocumentation_DefinitionsAreValid(t *testing.T) {
-	for path, more := range map[string]string{languagePage: "", "../../docs/events.md": "", "../../docs/forges.md": "", "../../docs/permissions.md": "", "../../docs/workers.md": "", "../../docs/tools.md": "", "../../docs/gitops.md": "", "../../docs/kubernetes.md": "", "../../README.md": readmeDependencies} {
+	for path, more := range map[string]string{languagePage: "", "../../docs/events.md": "", "../../docs/forges.md": "", "../../docs/permissions.md": "", "../../docs/workers.md": "", "../../docs/tools.md": "", "../../docs/gitops.md": "", "../../docs/kubernetes.md": "", "../../docs/helm.md": "", "../../README.md": readmeDependencies} {
 		found := yamlExamples(t, path, "")
 		if len(found) == 0 {
 			t.Errorf("%s has no example", path)

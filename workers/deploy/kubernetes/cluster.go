@@ -25,34 +25,6 @@ import (
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
 )
 
-// fieldManager is the server-side apply manager of the fields that deployments set.
-const fieldManager = "penstock"
-
-type object = unstructured.Unstructured
-
-// objectKey identifies an object in a cluster.
-type objectKey struct {
-	APIVersion string `json:"apiVersion"`
-	Kind       string `json:"kind"`
-	Namespace  string `json:"namespace,omitempty"`
-	Name       string `json:"name"`
-}
-
-func keyOf(o *object) objectKey {
-	return objectKey{o.GetAPIVersion(), o.GetKind(), o.GetNamespace(), o.GetName()}
-}
-
-func (k objectKey) String() string { return k.Kind + " " + k.Name }
-
-func (k objectKey) newObject() *object {
-	o := &object{}
-	o.SetAPIVersion(k.APIVersion)
-	o.SetKind(k.Kind)
-	o.SetNamespace(k.Namespace)
-	o.SetName(k.Name)
-	return o
-}
-
 // cluster is a connection to one cluster.
 type cluster struct {
 	name       string // the kubeconfig context, as written in the target
@@ -152,21 +124,42 @@ func (c *cluster) resourceClient(ctx context.Context, k objectKey) (r dynamic.Re
 
 const codeUnknownKind = "unknown_kind"
 
-// discoverKinds returns the kinds of an apiVersion, or none if the cluster does not
-// serve it.
-func (c *cluster) discoverKinds(ctx context.Context, version string) ([]metav1.APIResource, error) {
-	path := "/apis/" + version
-	if !strings.Contains(version, "/") {
-		path = "/api/" + version
-	}
-	var list metav1.APIResourceList
-	err := retryTransient(ctx, func() error {
+func isUnknownKind(err error) bool {
+	f, ok := errors.AsType[*deploy.Failure](err)
+	return ok && f.Code == codeUnknownKind
+}
+
+// reportsStatus reports whether an object's kind has a status subresource. The kind
+// must have been discovered.
+func (c *cluster) reportsStatus(k objectKey) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(c.kinds[k.APIVersion], func(r metav1.APIResource) bool { return r.Kind == k.Kind && strings.HasSuffix(r.Name, "/status") })
+}
+
+// getJSON decodes the response to a GET request.
+func (c *cluster) getJSON(ctx context.Context, path string, into any) error {
+	return retryTransient(ctx, func() error {
 		text, err := c.restClient.Get().AbsPath(path).Do(ctx).Raw()
 		if err == nil {
-			err = json.Unmarshal(text, &list)
+			err = json.Unmarshal(text, into)
 		}
 		return err
 	})
+}
+
+func discoveryPath(version string) string {
+	if strings.Contains(version, "/") {
+		return "/apis/" + version
+	}
+	return "/api/" + version
+}
+
+// discoverKinds returns the kinds of an apiVersion, or none if the cluster does not
+// serve it.
+func (c *cluster) discoverKinds(ctx context.Context, version string) ([]metav1.APIResource, error) {
+	var list metav1.APIResourceList
+	err := c.getJSON(ctx, discoveryPath(version), &list)
 	if apierrors.IsNotFound(err) {
 		return nil, nil
 	}
@@ -190,6 +183,15 @@ func (c *cluster) get(ctx context.Context, k objectKey) (*object, error) {
 	return found, wrapAPIError(k, err)
 }
 
+// getIfServed is like get, but also returns nil if the cluster does not have the kind.
+func (c *cluster) getIfServed(ctx context.Context, k objectKey) (*object, error) {
+	o, err := c.get(ctx, k)
+	if isUnknownKind(err) {
+		return nil, nil
+	}
+	return o, err
+}
+
 // apply creates or updates an object with server-side apply. If o has a resource
 // version, it must match.
 func (c *cluster) apply(ctx context.Context, o *object) (*object, error) {
@@ -199,47 +201,21 @@ func (c *cluster) apply(ctx context.Context, o *object) (*object, error) {
 	}
 	var now *object
 	err = retryTransient(ctx, func() (err error) {
-		now, err = r.Apply(ctx, o.GetName(), o, metav1.ApplyOptions{FieldManager: fieldManager, Force: true})
+		now, err = r.Apply(ctx, o.GetName(), o, metav1.ApplyOptions{FieldManager: managerOf(o), Force: true})
 		return err
 	})
 	return now, wrapAPIError(keyOf(o), err)
 }
 
-// dryRunApply validates o with a dry run. It ignores errors other than validation
-// errors, such as a namespace that does not exist yet.
-func (c *cluster) dryRunApply(ctx context.Context, o *object) error {
-	r, _, err := c.resourceClient(ctx, keyOf(o))
-	if err != nil {
-		return err
-	}
-	_, err = r.Apply(ctx, o.GetName(), o, metav1.ApplyOptions{FieldManager: fieldManager, Force: true, DryRun: []string{metav1.DryRunAll}})
-	if apierrors.IsInvalid(err) || err != nil && isTypeMismatch(err) {
-		return wrapAPIError(keyOf(o), err)
-	}
-	return nil
-}
-
-// switchesToRecreate reports whether o changes a Deployment's strategy from a
-// rolling update to Recreate.
-func switchesToRecreate(o, existing *object) bool {
-	strategy, _, _ := unstructured.NestedString(o.Object, "spec", "strategy", "type")
-	return o.GetKind() == "Deployment" && strategy == strategyRecreate && hasField(existing, "spec", "strategy", "rollingUpdate")
-}
-
-// clearRollingUpdate removes the rolling update settings from a Deployment that
-// switches to Recreate. The API server sets them by default and rejects them with
-// that strategy.
-func (c *cluster) clearRollingUpdate(ctx context.Context, o, existing *object) (*object, error) {
-	if !switchesToRecreate(o, existing) {
-		return existing, nil
-	}
+// patch applies a patch to the object with the identity of o.
+func (c *cluster) patch(ctx context.Context, o *object, kind types.PatchType, patch []byte) (*object, error) {
 	r, _, err := c.resourceClient(ctx, keyOf(o))
 	if err != nil {
 		return nil, err
 	}
-	now := existing
+	var now *object
 	err = retryTransient(ctx, func() (err error) {
-		now, err = r.Patch(ctx, o.GetName(), types.MergePatchType, []byte(`{"spec": {"strategy": {"type": "Recreate", "rollingUpdate": null}}}`), metav1.PatchOptions{FieldManager: fieldManager})
+		now, err = r.Patch(ctx, o.GetName(), kind, patch, metav1.PatchOptions{FieldManager: managerOf(o)})
 		return err
 	})
 	return now, wrapAPIError(keyOf(o), err)
@@ -275,6 +251,21 @@ func (c *cluster) remove(ctx context.Context, k objectKey) error {
 		return nil
 	}
 	return wrapAPIError(k, err)
+}
+
+// removeExactly deletes an object, unless it has been replaced since it was read.
+func (c *cluster) removeExactly(ctx context.Context, o *object) error {
+	r, _, err := c.resourceClient(ctx, keyOf(o))
+	if err != nil {
+		return err
+	}
+	err = retryTransient(ctx, func() error {
+		return r.Delete(ctx, o.GetName(), metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: new(o.GetUID())}})
+	})
+	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
+		return nil
+	}
+	return wrapAPIError(keyOf(o), err)
 }
 
 // waitForDeletion waits until a deleted object and its pods are gone.

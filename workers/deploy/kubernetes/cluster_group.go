@@ -29,6 +29,7 @@ func openClusters(ctx context.Context, t driver.Task, kubeconfig string) (cluste
 	}
 	t.To.Progress("reading the cluster's state")
 	var f clusterGroup
+	source := &manifestSource{config: c, request: t.Request, artifacts: t.From, reporter: t.To}
 	for _, name := range c.contextNames() {
 		at, err := connectCluster(kubeconfig, name, c.Namespace)
 		if err != nil {
@@ -38,11 +39,11 @@ func openClusters(ctx context.Context, t driver.Task, kubeconfig string) (cluste
 		if err != nil {
 			return nil, err
 		}
-		x := &clusterDeployment{config: c, recordStore: m, request: t.Request, reporter: t.To, applied: map[objectKey]string{}}
+		x := newClusterDeployment(c, m, t.Request, t.To, &helmClient{cluster: at, kubeconfig: kubeconfig, dir: t.Job.Dir})
 		if len(c.Contexts) > 1 {
 			x.reporter = driver.At(name, t.To)
 		}
-		x.source = &manifestSource{config: c, request: t.Request, artifacts: t.From, reporter: x.reporter}
+		x.source = source
 		f = append(f, x)
 	}
 	return f, nil
@@ -78,11 +79,16 @@ func (f clusterGroup) Deploy(ctx context.Context) events.Result {
 	if err := driver.CheckImages(ctx, f[0].request); err != nil {
 		return driver.Untouched(ctx, err)
 	}
-	var plans []attempt
 	for _, x := range f {
 		if x.request.Fence.Before(x.Fence) {
 			return driver.Untouched(ctx, driver.Stale(x.request))
 		}
+	}
+	if err := f.checkPlan(ctx); err != nil {
+		return driver.Untouched(ctx, err)
+	}
+	var plans []attempt
+	for _, x := range f {
 		a, err := x.planAttempt(ctx)
 		if err != nil {
 			return driver.Untouched(ctx, x.prefixClusterName(err))
@@ -135,7 +141,7 @@ func (f clusterGroup) finishAttempt(ctx context.Context, resuming bool) events.R
 			was = x.Releases[was.Before]
 		}
 		if previous == "" && was != nil {
-			previous = was.Artifact
+			previous = x.replacedArtifact(was)
 		}
 		instances += x.countPods(ctx, a.Want)
 		result.Outputs["artifact"], result.Outputs["previous"], result.Outputs["instances"] = x.request.Artifact, previous, instances
@@ -146,6 +152,12 @@ func (f clusterGroup) finishAttempt(ctx context.Context, resuming bool) events.R
 		}
 	}
 	return result
+}
+
+// replacedArtifact returns the artifact of the previous release that the request's
+// artifact replaces, or else the one that was deployed last.
+func (x *clusterDeployment) replacedArtifact(was *release) string {
+	return cmp.Or(was.counterpart(deployedArtifact{Name: driver.Primary(x.request), Ref: x.request.Artifact}), was.Artifact)
 }
 
 // applySteps applies each step of the attempt in order.
@@ -166,7 +178,7 @@ func (x *clusterDeployment) applySteps(ctx context.Context) error {
 			x.recordServed(ctx)
 		}
 		if step.Beside != "" {
-			x.reporter.Progress(fmt.Sprintf("the new version receives %d%% of the traffic", step.Weight))
+			x.reportShare(ctx, step)
 		}
 		if step.Live == "" || x.request.Undo != "" {
 			continue
@@ -176,13 +188,27 @@ func (x *clusterDeployment) applySteps(ctx context.Context) error {
 		}
 		objects, err := x.buildObjects(ctx, step, false)
 		if err == nil {
-			err = x.waitForRollout(ctx, objects)
+			err = x.waitForRollout(ctx, step, filterObjects(objects, func(o *object) bool { return podSpecs(o) != nil || isRollout(o) }))
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return ctx.Err() // last chance for a cancellation to fail the attempt
+}
+
+// reportShare reports the canary's real share of the traffic.
+func (x *clusterDeployment) reportShare(ctx context.Context, step releaseState) {
+	l, err := x.buildLayout(ctx, step)
+	if err != nil || !l.isSplit {
+		return
+	}
+	line := fmt.Sprintf("the new version receives %d%% of the traffic", l.share)
+	if l.share != step.Weight {
+		line += fmt.Sprintf(" instead of %d%%, because pod counts set the share", step.Weight)
+		x.reporter.Note(line)
+	}
+	x.reporter.Progress(line)
 }
 
 // rollBack rolls back the clusters in which the attempt started, after it failed
@@ -201,6 +227,7 @@ func (f clusterGroup) rollBack(ctx context.Context, started clusterGroup, cause 
 		for _, x := range slices.Backward(started) {
 			was := x.findAttempt(x.request.Attempt).Was
 			x.HealthTimeout = max(x.HealthTimeout, deploy.Span(deploy.UndoTime)) // the previous release was healthy, so allow it more time
+			x.restoring = true
 			err := x.reconcile(ctx, was)
 			if err == nil {
 				err = x.recordResult(ctx, was, result)

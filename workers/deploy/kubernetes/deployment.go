@@ -3,17 +3,15 @@ package kubernetes
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/deploy"
+	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
 // clusterDeployment is one deployment in one cluster.
@@ -23,50 +21,62 @@ type clusterDeployment struct {
 	request  deploy.Request
 	reporter deploy.Reporter
 	source   *manifestSource
-	applied  map[objectKey]string // the objects that this deployment has applied, as JSON
+	helm     *helmClient
+	applied  map[objectID]string // the objects that this deployment has applied, as JSON
+	noted    sync.Map            // the topics that noteOnce has logged
+
+	restoring   bool      // the attempt has failed and is being rolled back
+	planning    bool      // nothing may be changed
+	missingCRDs []*object // the CRDs that a planned chart would install
 }
 
-// preexistingRelease names the release made of the objects that existed before the
-// first deployment.
-const preexistingRelease = "before"
+func newClusterDeployment(c config, store *recordStore, r deploy.Request, to deploy.Reporter, helm *helmClient) *clusterDeployment {
+	return &clusterDeployment{config: c, recordStore: store, request: r, reporter: to, helm: helm, applied: map[objectID]string{}}
+}
+
+// noteOnce logs a line unless the deployment already has.
+func (x *clusterDeployment) noteOnce(line string) { x.noteOnceAbout(line, line) }
+
+func (x *clusterDeployment) noteOnceAbout(topic, line string) {
+	if _, noted := x.noted.LoadOrStore(topic, true); !noted {
+		x.reporter.Note(line)
+	}
+}
+
+// isRestoring reports whether the deployment goes back to an earlier version.
+func (x *clusterDeployment) isRestoring() bool {
+	return x.restoring || x.request.Undo != "" || x.request.Redeploy == events.KindRollback
+}
+
+// continuesRelease reports whether the request is a later canary step of a release that
+// the cluster already has.
+func (x *clusterDeployment) continuesRelease() bool {
+	r := x.Releases[cmp.Or(x.Now.Beside, x.Now.Live)]
+	return x.request.Step > 0 && r != nil && r.Run == x.request.Run && r.hasVersion(driver.Listed(x.request)) &&
+		(x.Now.Beside != "" || x.request.Fence.Grant == x.Fence.Grant)
+}
 
 // planAttempt computes the state that the request asks for, and creates its release.
 func (x *clusterDeployment) planAttempt(ctx context.Context) (attempt, error) {
 	r, now := x.request, x.Now
 	a := attempt{ID: r.Attempt, Was: now, Want: now, Undo: r.Undo}
-	live, beside := x.Releases[now.Live], x.Releases[now.Beside]
-	switch {
-	case r.Undo == "":
-	case beside != nil && beside.hasArtifact(r.Undo):
-		a.Want = releaseState{Live: now.Live}
-		return a, nil
-	case r.Action == "" && live.hasArtifact(r.Artifact) || live == nil && r.Removes():
-		return a, nil
-	case !live.hasArtifact(r.Undo):
-		current := "nothing"
-		if live != nil {
-			current = events.ShortArtifact(live.Artifact)
-		}
-		return a, &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s is live instead of %s, which was to be rolled back; check the environment and resolve this manually", current, events.ShortArtifact(r.Undo))}
-	case r.Action != "":
-		a.Want = releaseState{}
-		return a, nil
-	default:
-		name, err := x.findRollbackRelease(ctx, live)
-		a.Was, a.Want = x.Now, releaseState{Live: name}
+	if r.Undo != "" {
+		var err error
+		a.Want, err = x.planUndo(ctx)
+		a.Was = x.Now
 		return a, err
 	}
-	if r.Step > 0 && r.Fence.Grant == x.Fence.Grant && beside == nil && live.hasArtifact(r.Artifact) && live.Run == r.Run {
+	if x.continuesRelease() && now.Beside == "" {
 		return a, nil // there was no live release to split traffic with, so the first step already deployed everything
 	}
 	name := now.Beside
-	if r.Step == 0 || beside == nil || !beside.hasArtifact(r.Artifact) || beside.Run != r.Run {
+	if !x.continuesRelease() {
 		var err error
 		if name, err = x.prepareRelease(ctx); err != nil {
 			return a, err
 		}
 	}
-	live = x.Releases[x.Now.Live]
+	live := x.Releases[x.Now.Live]
 	a.Was = x.Now
 	if !live.hasWorkloads() || r.Strategy != "canary" && r.Strategy != "blue-green" {
 		a.Want = releaseState{Live: name}
@@ -77,125 +87,81 @@ func (x *clusterDeployment) planAttempt(ctx context.Context) (attempt, error) {
 	}
 	if r.Step > 0 && r.Weight < 100 {
 		a.Want = releaseState{Live: now.Live, Beside: name, Weight: r.Weight}
-		return a, nil
+		l, err := x.buildLayout(ctx, a.Want)
+		if err == nil && !l.isSplit {
+			x.reporter.Note("no pods change, so there is no canary; other changes are applied at weight 100")
+		}
+		if err == nil {
+			err = l.checkShare()
+		}
+		return a, err
 	}
 	a.Want = releaseState{Live: name}
 	a.Shift = r.Strategy == "canary" || !slices.ContainsFunc(live.Objects, isRollout)
 	return a, nil
 }
 
+// planUndo returns the state in which the artifact that the request rolls back, stops
+// or removes is no longer live.
+func (x *clusterDeployment) planUndo(ctx context.Context) (releaseState, error) {
+	r, live := x.request, x.Releases[x.Now.Live]
+	switch {
+	case r.Action == "" && x.Releases[x.Now.Beside].hasArtifact(r.Undo):
+		return releaseState{Live: x.Now.Live}, nil
+	case r.Action != "" && (live == nil || live.hasArtifact(r.Undo) || x.Releases[x.Now.Beside].hasArtifact(r.Undo)):
+		return releaseState{}, nil
+	case r.Action == "" && x.isUndone(live) && !x.undoesSameArtifact(live):
+		return x.Now, nil
+	case !live.hasArtifact(r.Undo):
+		current := "nothing"
+		if live != nil {
+			current = events.ShortArtifact(live.Artifact)
+		}
+		return x.Now, &deploy.Failure{Code: deploy.CodeNotOurs, Message: fmt.Sprintf("%s is live instead of %s, which was to be rolled back; check the environment and resolve this manually", current, events.ShortArtifact(r.Undo))}
+	}
+	name, err := x.findRollbackRelease(ctx, live)
+	return releaseState{Live: name}, err
+}
+
+// undoesSameArtifact reports whether the request undoes its own run's deployment of an
+// artifact that was already live, together with names that were not.
+func (x *clusterDeployment) undoesSameArtifact(live *release) bool {
+	return live != nil && live.Run == x.request.Run && live.hasArtifact(x.request.Undo) && x.Releases[live.Before] != nil && x.isUndone(x.Releases[live.Before]) && len(live.Artifacts) > len(x.Releases[live.Before].Artifacts)
+}
+
+// isUndone reports whether a release, which may be nil, has the artifacts that an undo
+// asks for.
+func (x *clusterDeployment) isUndone(r *release) bool {
+	listed := driver.Listed(x.request)
+	switch {
+	case x.source.removesImage(): // other images may stay
+		return r.counterpart(deployedArtifact{Ref: x.request.Undo}) == ""
+	case x.request.Removes():
+		return r.hasArtifact("")
+	}
+	return r.hasVersion(listed) && (listed.Has(x.request.Undo) || !r.hasArtifact(x.request.Undo))
+}
+
 // findRollbackRelease returns the name of the release to roll back to, creating it
 // if the cluster no longer has it.
 func (x *clusterDeployment) findRollbackRelease(ctx context.Context, live *release) (string, error) {
-	artifact := x.request.Artifact
-	if x.Releases[live.Before].hasArtifact(artifact) {
+	several := len(live.Artifacts) > 1
+	if before := x.Releases[live.Before]; (!several || driver.Same(live.Artifact, x.request.Undo) && (before != nil || live.Before == "")) && x.isUndone(before) && (before != nil || x.request.Removes()) {
+		if before == nil {
+			return "", nil
+		}
 		return live.Before, nil
 	}
 	for name, r := range x.Releases {
-		if r.hasArtifact(artifact) {
+		if !several && len(r.Artifacts) < 2 && r.hasArtifact(x.request.Artifact) {
 			return name, nil
 		}
 	}
-	if artifact == "" {
+	if !several && x.request.Removes() {
 		return "", nil
 	}
-	x.reporter.Note("the cluster no longer has the manifests of " + events.ShortArtifact(artifact) + "; using the current manifests")
+	x.reporter.Note("the cluster no longer has the manifests from before " + events.ShortArtifact(x.request.Undo) + "; using the current manifests")
 	return x.prepareRelease(ctx)
-}
-
-// prepareRelease creates and validates the requested release, and returns its name.
-// Existing unmanaged objects that it replaces are added to the live release so that
-// a rollback restores them.
-func (x *clusterDeployment) prepareRelease(ctx context.Context) (string, error) {
-	x.reporter.Progress("reading the manifests")
-	r, err := x.source.buildRelease(ctx, x.cluster.namespace)
-	if err != nil {
-		return "", err
-	}
-	if x.request.Redeploy != "" || x.request.Undo != "" {
-		for _, k := range r.skipOneTimeWork() {
-			x.reporter.Note(fmt.Sprintf("skipping %s: a %s runs no Jobs or hooks", k, cmp.Or(x.request.Redeploy, events.KindRollback)))
-		}
-	}
-	var found []*object
-	for _, o := range r.Objects {
-		if err := x.setDefaultNamespace(ctx, o, r); err != nil {
-			return "", err
-		}
-		existing, err := x.cluster.get(ctx, keyOf(o))
-		if f, ok := errors.AsType[*deploy.Failure](err); ok && f.Code == codeUnknownKind { // the kind may come from a CRD in these manifests that is not yet installed
-			continue
-		}
-		if err != nil {
-			return "", err
-		}
-		if existing != nil {
-			if err := x.checkOwnership(existing, x.request.Fence); err != nil {
-				return "", err
-			}
-		}
-		if existing == nil || o.GetKind() != "Job" && !switchesToRecreate(o, existing) { // a dry run would fail for objects that are recreated or patched first
-			if err := x.cluster.dryRunApply(ctx, o); err != nil {
-				return "", err
-			}
-		}
-		if existing == nil {
-			continue
-		}
-		if !isManaged(existing) && o.GetKind() != "Job" {
-			found = append(found, stripServerFields(existing))
-		}
-	}
-	if len(found) > 0 {
-		if x.Now.Live == "" {
-			x.Now.Live = preexistingRelease
-			x.Releases[preexistingRelease] = &release{Ran: true}
-		}
-		live := x.Releases[x.Now.Live]
-		for _, o := range found {
-			i := slices.IndexFunc(live.Objects, func(l *object) bool { return keyOf(l) == keyOf(o) })
-			if i < 0 {
-				live.Objects = append(live.Objects, o)
-			} else if x.Now.Live == preexistingRelease {
-				live.Objects[i] = o
-			}
-		}
-	}
-	r.Before = x.Now.Live
-	sum := sha256.Sum256([]byte(x.request.Attempt))
-	name := hex.EncodeToString(sum[:5])
-	x.Releases[name] = r
-	return name, nil
-}
-
-// setDefaultNamespace sets the namespace of a namespaced object that has none.
-func (x *clusterDeployment) setDefaultNamespace(ctx context.Context, o *object, r *release) error {
-	_, namespaced, err := x.cluster.resourceClient(ctx, keyOf(o))
-	if f, ok := errors.AsType[*deploy.Failure](err); ok && f.Code == codeUnknownKind {
-		for _, d := range r.Objects {
-			kind, _, _ := unstructured.NestedString(d.Object, "spec", "names", "kind")
-			if d.GetKind() == "CustomResourceDefinition" && kind == o.GetKind() {
-				scope, _, _ := unstructured.NestedString(d.Object, "spec", "scope")
-				namespaced, err = scope == "Namespaced", nil
-			}
-		}
-	}
-	if err == nil && namespaced && o.GetNamespace() == "" {
-		o.SetNamespace(x.cluster.namespace)
-	}
-	return err
-}
-
-// stripServerFields returns a copy of an object without the fields that the API
-// server sets.
-func stripServerFields(existing *object) *object {
-	o := existing.DeepCopy()
-	delete(o.Object, "status")
-	for _, field := range []string{"managedFields", "resourceVersion", "uid", "generation", "creationTimestamp", "ownerReferences", "finalizers", "selfLink"} {
-		unstructured.RemoveNestedField(o.Object, "metadata", field)
-	}
-	unstructured.RemoveNestedField(o.Object, "metadata", "annotations", "deployment.kubernetes.io/revision")
-	return o
 }
 
 // steps returns the release states that an attempt passes through.
@@ -214,14 +180,12 @@ func (x *clusterDeployment) recordStart(ctx context.Context, a attempt) error {
 		if err != nil {
 			return err
 		}
-		for _, name := range []string{step.Live, step.Beside} {
-			if r := x.Releases[name]; r != nil {
-				objects = append(objects, r.Objects...)
-			}
-		}
-		for _, o := range objects {
-			if !slices.Contains(x.Objects, keyOf(o)) {
-				x.Objects = append(x.Objects, keyOf(o))
+		x.trackObjects(slices.Concat(objects, x.Releases[step.Live].allObjects(), x.Releases[step.Beside].allObjects()))
+	}
+	for _, o := range x.Releases[a.Want.Live].allObjects() {
+		if o.GetKind() == "Namespace" && o.GetName() == x.secretKey.Namespace && x.resourceVersion == "" { // the record is stored in it
+			if err := x.applyFenced(ctx, x.withHelmMetadata(x.Releases[a.Want.Live], o), true); err != nil {
+				return err
 			}
 		}
 	}
@@ -233,6 +197,11 @@ func (x *clusterDeployment) recordStart(ctx context.Context, a attempt) error {
 // recordResult saves the attempt's result and the environment's new state.
 func (x *clusterDeployment) recordResult(ctx context.Context, now releaseState, result events.Result) error {
 	x.findAttempt(x.request.Attempt).Result = &result
+	if x.request.Action == deploy.ActionStop && x.Now.Live != "" && now.Live == "" {
+		x.Stopped = x.Now.Live
+	} else if now.Live != "" {
+		x.Stopped = ""
+	}
 	x.Now = now
 	x.trimHistory()
 	if x.request.Action == deploy.ActionRemove && result.Outcome == events.Succeeded {
@@ -251,34 +220,5 @@ func (x *clusterDeployment) replicaLookup(ctx context.Context) func(*object) int
 			}
 		}
 		return 1
-	}
-}
-
-// applyFenced applies o, unless the object belongs to another environment or to a
-// newer task.
-func (x *clusterDeployment) applyFenced(ctx context.Context, o *object, annotate bool) (*object, error) {
-	o = o.DeepCopy()
-	if annotate {
-		x.setOwnership(o, x.request.Run, x.request.Fence)
-	}
-	for {
-		existing, err := x.cluster.get(ctx, keyOf(o))
-		if err != nil {
-			return nil, err
-		}
-		o.SetResourceVersion("")
-		if existing != nil {
-			if err := x.checkOwnership(existing, x.request.Fence); err != nil {
-				return nil, err
-			}
-			if existing, err = x.cluster.clearRollingUpdate(ctx, o, existing); err != nil {
-				return nil, err
-			}
-			o.SetResourceVersion(existing.GetResourceVersion())
-		}
-		now, err := x.cluster.apply(ctx, o)
-		if !apierrors.IsConflict(err) || ctx.Err() != nil { // retry on a conflict, because the object's status may have changed
-			return now, err
-		}
 	}
 }

@@ -40,7 +40,8 @@ func TestDeployerRole_IsSufficient(t *testing.T) {
 	if e := s.mustFail(rollingInputs(v1)); e.Code != "forbidden" || !strings.Contains(e.Message, "Role") {
 		t.Errorf("without rights: %+v", e)
 	}
-	s.Apply(strings.Replace(string(role), "{kind: ServiceAccount, name: penstock-worker, namespace: penstock}", "{kind: User, name: penstock, apiGroup: rbac.authorization.k8s.io}", 1))
+	binding := strings.Replace(string(role), "{kind: ServiceAccount, name: penstock-worker, namespace: penstock}", "{kind: User, name: penstock, apiGroup: rbac.authorization.k8s.io}", 1)
+	s.Apply(binding)
 	s.writeManifest("job.yaml", strings.Replace(migrationJob, "      nodeSelector: {kubernetes.io/hostname: HOST}\n", "", 1))
 	s.mustDeploy(rollingInputs(v1))
 	s.mustDeploy(map[string]any{"artifact": v2, "strategy": "canary", "step": 1, "weight": 50})
@@ -52,4 +53,11 @@ func TestDeployerRole_IsSufficient(t *testing.T) {
 		t.Errorf("%+v", e)
 	}
 	s.mustDeploy(map[string]any{"artifact": v2, "strategy": "rolling", "action": "remove"})
+
+	chart := newChartEnv(t)
+	chart.driver = chart.newDriver(chart.Limited, "acme")
+	chart.Apply(binding)
+	chart.mustDeploy(rollingInputs(v1))
+	chart.mustDeploy(map[string]any{"artifact": v2, "strategy": "blue-green"})
+	chart.mustDeploy(removeInputs(v2))
 }

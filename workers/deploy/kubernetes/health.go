@@ -11,6 +11,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
@@ -24,32 +25,39 @@ const podFailureTimeout = 30 * time.Second
 // rollout is stuck.
 const diagnosisGracePeriod = 10 * time.Second
 
-// waitForRollout waits until the pods of all workloads are updated and healthy. If a
-// workload is stuck, the error explains why.
-func (x *clusterDeployment) waitForRollout(ctx context.Context, objects []*object) error {
-	last, since := "", time.Now()
+// waitForRollout waits until the objects are ready and their pods are updated. If one
+// is stuck, the error explains why.
+func (x *clusterDeployment) waitForRollout(ctx context.Context, a releaseState, objects []*object) error {
+	objects = filterObjects(objects, x.isWatched)
+	began := time.Now()
+	last, since := "", began
 	var first time.Time // when a persistent problem was first seen
 	limit := time.Duration(x.HealthTimeout)
 	return poll(ctx, func() (bool, error) {
 		var left []string
-		var pending *object
+		var pending []*object
+		unknown, silent := map[*object]string{}, false
 		for _, o := range objects {
-			if podSpecs(o) == nil || o.GetKind() == "Job" || o.GetKind() == "CronJob" {
-				continue
-			}
-			existing, err := x.cluster.get(ctx, keyOf(o))
+			existing, r, err := x.checkReadiness(ctx, a, o)
 			if err != nil {
 				return false, err
 			}
-			if existing == nil {
-				return false, &deploy.Failure{Code: "removed", Message: fmt.Sprintf("%s was deleted during the deployment", keyOf(o)), Retryable: true}
+			if silent = silent || r.silent; r.unknown != "" {
+				unknown[o] = r.unknown
 			}
-			if what := pendingReason(existing); what != "" {
-				left = append(left, fmt.Sprintf("%s: %s", keyOf(o), what))
-				pending = cmp.Or(pending, existing)
+			if r.pending != "" {
+				left, pending = append(left, fmt.Sprintf("%s: %s", keyOf(o), r.pending)), append(pending, existing)
 			}
 		}
 		if len(left) == 0 {
+			if silent && time.Since(began) < min(statusGracePeriod, limit) {
+				return false, nil
+			}
+			for _, o := range objects {
+				if unknown[o] != "" {
+					x.noteUnknownReadiness(o, unknown[o])
+				}
+			}
 			return true, nil
 		}
 		if now := strings.Join(left, ", "); now != last {
@@ -60,10 +68,8 @@ func (x *clusterDeployment) waitForRollout(ctx context.Context, objects []*objec
 		if idle < min(limit, time.Second) {
 			return false, nil
 		}
-		t, err := x.diagnoseWorkload(ctx, pending)
-		if err != nil {
-			return false, err
-		}
+		t, i := x.diagnoseWorkloads(ctx, pending)
+		left[0] = left[i]
 		if !t.persistent {
 			first = time.Time{}
 		} else if first.IsZero() {
@@ -86,78 +92,50 @@ func (x *clusterDeployment) waitForRollout(ctx context.Context, objects []*objec
 	})
 }
 
-func intField(o *object, path ...string) int64 {
-	n, _, _ := unstructured.NestedInt64(o.Object, path...)
-	return n
+// checkReadiness returns the cluster's version of an object and its readiness.
+func (x *clusterDeployment) checkReadiness(ctx context.Context, a releaseState, o *object) (*object, readiness, error) {
+	existing, err := x.cluster.get(ctx, keyOf(o))
+	if err != nil {
+		return nil, readiness{}, err
+	}
+	if existing == nil {
+		return nil, readiness{}, &deploy.Failure{Code: "removed", Message: fmt.Sprintf("%s was deleted during the deployment", keyOf(o)), Retryable: true}
+	}
+	if seen, err := x.hasSeenWorkload(ctx, existing); !seen {
+		return existing, readiness{pending: "not started"}, err
+	}
+	r := x.assessReadiness(existing, a.Beside != "")
+	if r.pending != "" && existing.GetKind() == "StatefulSet" && !isCustomResource(existing) {
+		err = x.replaceFailedPods(ctx, existing)
+	}
+	return existing, r, err
 }
 
-// pendingReason describes what a workload's rollout is waiting for. It returns "" if
-// the rollout is complete or the kind is unknown.
-func pendingReason(o *object) string {
-	if isRollout(o) {
-		return argoPendingReason(o)
+// replaceFailedPods deletes the unready pods of a StatefulSet's abandoned revision.
+// Kubernetes waits for them to become ready before it replaces them.
+func (x *clusterDeployment) replaceFailedPods(ctx context.Context, set *object) error {
+	if intField(set, "status", "observedGeneration") < set.GetGeneration() || stringField(set, "spec", "updateStrategy", "type") == "OnDelete" {
+		return nil
 	}
-	want, ready := replicaCounts(o)
-	updated, old := intField(o, "status", "updatedReplicas"), int64(0)
-	switch o.GetKind() {
-	case "Deployment":
-		old = intField(o, "status", "replicas") - updated
-	case "StatefulSet":
-		if kind, _, _ := unstructured.NestedString(o.Object, "spec", "updateStrategy", "type"); kind == "OnDelete" || updated >= want-intField(o, "spec", "updateStrategy", "rollingUpdate", "partition") {
-			updated = want
+	pods, err := x.listPods(ctx, set)
+	for _, p := range pods {
+		revision := p.GetLabels()["controller-revision-hash"]
+		ordinal, _ := strconv.ParseInt(p.GetLabels()["apps.kubernetes.io/pod-index"], 10, 64)
+		if !metav1.IsControlledBy(&p, set) || p.GetDeletionTimestamp() != nil || findCondition(mapField(&p, "status"), "Ready")["status"] == "True" ||
+			revision == stringField(set, "status", "updateRevision") || ordinal < intField(set, "spec", "updateStrategy", "rollingUpdate", "partition") {
+			continue
 		}
-	case "DaemonSet":
-		updated = intField(o, "status", "updatedNumberScheduled")
-	case "Pod":
-		updated = want
-	default:
-		return ""
-	}
-	switch {
-	case o.GetKind() != "Pod" && intField(o, "status", "observedGeneration") < o.GetGeneration():
-		return "not started"
-	case updated < want:
-		return fmt.Sprintf("%d of %d pods are updated", updated, want)
-	case old > 0:
-		return fmt.Sprintf("%d old pods remain", old)
-	case ready < want:
-		return fmt.Sprintf("%d of %d pods are available", ready, want)
-	}
-	return ""
-}
-
-// replicaCounts returns a workload's desired and available pod counts.
-func replicaCounts(o *object) (want, ready int64) {
-	want, ready = 1, intField(o, "status", "availableReplicas")
-	if n, ok, _ := unstructured.NestedInt64(o.Object, "spec", "replicas"); ok {
-		want = n
-	}
-	switch o.GetKind() {
-	case "DaemonSet":
-		want, ready = intField(o, "status", "desiredNumberScheduled"), intField(o, "status", "numberAvailable")
-	case "Pod":
-		status, _, _ := unstructured.NestedMap(o.Object, "status")
-		if findCondition(status, "Ready")["status"] == "True" {
-			ready = 1
+		if revision == stringField(set, "status", "currentRevision") && !x.isRestoring() { // it may only be slow to start
+			if problem, _ := x.diagnosePod(ctx, &p, mapField(&p, "status")); !problem.persistent {
+				continue
+			}
+		}
+		x.reporter.Note(fmt.Sprintf("deleting pod %s, which is not ready and blocks the update of %s", p.GetName(), keyOf(set)))
+		if err := x.cluster.removeExactly(ctx, &p); err != nil {
+			return err
 		}
 	}
-	return want, ready
-}
-
-// argoPendingReason is pendingReason for an Argo Rollout. A Rollout whose steps come
-// from a workflow pauses when it reaches the step's weight.
-func argoPendingReason(o *object) string {
-	seen, _, _ := unstructured.NestedString(o.Object, "status", "observedGeneration")
-	if n, err := strconv.ParseInt(seen, 10, 64); err != nil || n < o.GetGeneration() {
-		return "not started"
-	}
-	phase, _, _ := unstructured.NestedString(o.Object, "status", "phase")
-	message, _, _ := unstructured.NestedString(o.Object, "status", "message")
-	steps, _, _ := unstructured.NestedSlice(o.Object, "spec", "strategy", "canary", "steps")
-	if phase == "Healthy" || phase == "Paused" && len(steps) == 2 && intField(o, "status", "currentStepIndex") == 1 {
-		return ""
-	}
-	return strings.ToLower(cmp.Or(phase, "not started")) + strings.TrimRight(": "+message, ": ")
+	return err
 }
 
 // rolloutProblem is the reason that a workload is stuck.
@@ -172,6 +150,27 @@ func newRolloutProblem(code, format string, args ...any) rolloutProblem {
 	return rolloutProblem{Failure: deploy.Failure{Code: code, Message: fmt.Sprintf(format, args...), Retryable: true}}
 }
 
+// maxDiagnosed limits the requests for finding out why a rollout is stuck.
+const maxDiagnosed = 10
+
+// diagnoseWorkloads returns the most serious problem of the pending objects, and the
+// index of its object. A failure to find the cause does not end the rollout.
+func (x *clusterDeployment) diagnoseWorkloads(ctx context.Context, pending []*object) (worst rolloutProblem, index int) {
+	for i, o := range pending[:min(len(pending), maxDiagnosed)] {
+		t, err := x.diagnoseWorkload(ctx, o)
+		if err != nil {
+			t = newRolloutProblem("never_healthy", "no progress for %s, and the cause is unknown: %v", x.HealthTimeout, err)
+		}
+		if i == 0 || t.persistent || t.terminal || worst.causeUnknown && !t.causeUnknown {
+			worst, index = t, i
+		}
+		if t.persistent || t.terminal {
+			break
+		}
+	}
+	return worst, index
+}
+
 // diagnoseWorkload determines why a workload is stuck.
 func (x *clusterDeployment) diagnoseWorkload(ctx context.Context, o *object) (rolloutProblem, error) {
 	status, _, _ := unstructured.NestedMap(o.Object, "status")
@@ -182,6 +181,11 @@ func (x *clusterDeployment) diagnoseWorkload(ctx context.Context, o *object) (ro
 			t.Code = "quota"
 		}
 		t.terminal = over
+		return t, nil
+	}
+	if podSpecs(o) == nil && !isRollout(o) {
+		t := newRolloutProblem("never_healthy", "%s is not ready after %s; to deploy without waiting for it, annotate it with %s: ignore", keyOf(o), x.HealthTimeout, annotationReadiness)
+		t.terminal = findCondition(status, "Stalled")["status"] == "True" && intField(o, "status", "observedGeneration") == o.GetGeneration()
 		return t, nil
 	}
 	list, err := x.listPods(ctx, o)
@@ -211,14 +215,21 @@ func (x *clusterDeployment) diagnoseWorkload(ctx context.Context, o *object) (ro
 
 // listPods returns the pods of a workload.
 func (x *clusterDeployment) listPods(ctx context.Context, o *object) ([]object, error) {
-	selector, _, _ := unstructured.NestedStringMap(o.Object, "spec", "selector", "matchLabels")
 	if o.GetKind() == "Pod" {
 		return []object{*o}, nil
 	}
-	if track, ok, _ := unstructured.NestedString(o.Object, "spec", "template", "metadata", "labels", labelTrack); ok && track == trackNext {
-		selector[labelTrack] = track
+	var spec metav1.LabelSelector
+	if runtime.DefaultUnstructuredConverter.FromUnstructured(mapField(o, "spec", "selector"), &spec) != nil {
+		return nil, nil // a custom resource may have any kind of selector
 	}
-	return x.cluster.list(ctx, objectKey{"v1", "Pod", o.GetNamespace(), ""}, metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector})})
+	if track := trackOf(o); track != "" { // the live Deployment also selects the canary's pods
+		spec.MatchExpressions = append(spec.MatchExpressions, metav1.LabelSelectorRequirement{Key: labelTrack, Operator: metav1.LabelSelectorOpIn, Values: []string{track}})
+	}
+	selector, err := metav1.LabelSelectorAsSelector(&spec)
+	if err != nil || selector.Empty() {
+		return nil, err
+	}
+	return x.cluster.list(ctx, objectKey{"v1", "Pod", o.GetNamespace(), ""}, metav1.ListOptions{LabelSelector: selector.String()})
 }
 
 // diagnosePod determines why a pod is not ready.

@@ -9,11 +9,15 @@
 // Objects are written with server-side apply. Annotations record the owning
 // environment and the fence of the last write, so each object rejects older tasks,
 // other environments and other installations.
+//
+// Helm renders a chart against the cluster, and then installs the result, with the
+// deployed images in it, as a revision of a real Helm release.
 package kubernetes
 
 import (
 	"context"
 
+	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/deploy"
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
@@ -32,6 +36,18 @@ type Options struct {
 type Driver struct{ baseDriver }
 
 type baseDriver = driver.Frame
+
+var _ deploy.Planner = (*Driver)(nil)
+
+// Plan implements deploy.Planner.
+func (d *Driver) Plan(ctx context.Context, r deploy.Request, from workers.Artifacts, to deploy.Reporter) (deploy.Plan, error) {
+	e, err := driver.Open(ctx, &d.baseDriver, driver.Task{Request: r, From: from, To: to})
+	if err != nil {
+		return deploy.Plan{}, err
+	}
+	defer e.Close()
+	return e.(clusterGroup).plan(ctx)
+}
 
 // New returns a Driver. Deployments wait until Greet has passed it the engine's
 // server info.

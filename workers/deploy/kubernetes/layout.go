@@ -2,7 +2,9 @@ package kubernetes
 
 import (
 	"context"
+	"fmt"
 	"math"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -27,6 +29,8 @@ type trafficLayout struct {
 	liveDeployments []*object // the Deployments that run the live artifact
 	next            *release
 	weight          int
+	share           int    // the percentage of the traffic that the canary really gets, where it is furthest from weight
+	isSplit         bool   // a workload runs in both versions
 	previewHeader   string // an HTTP header that routes a request to the canary release
 	// currentReplicas returns the replica count of a Deployment whose manifest does not
 	// set one.
@@ -37,33 +41,40 @@ type trafficLayout struct {
 // set, Services select only live pods, which keeps traffic from any remaining canary
 // pods.
 func (x *clusterDeployment) buildObjects(ctx context.Context, a releaseState, pinToLive bool) ([]*object, error) {
-	l := &trafficLayout{next: x.Releases[a.Beside], weight: a.Weight, previewHeader: x.Preview, currentReplicas: x.replicaLookup(ctx)}
-	if live := x.Releases[a.Live]; live != nil {
-		for _, o := range live.Objects {
-			if o.GetKind() != "Job" {
-				l.objects = append(l.objects, o.DeepCopy())
-			}
-		}
-		l.labelLivePods(live)
-	}
-	var err error
-	if l.next != nil {
-		err = l.addCanary()
-	} else if pinToLive {
+	l, err := x.buildLayout(ctx, a)
+	if pinToLive && l.next == nil {
 		l.pinServicesToLive()
 	}
 	return l.objects, err
 }
 
-// labelLivePods labels the live release's pods so that a Service can distinguish
-// them from those of the next release.
-func (l *trafficLayout) labelLivePods(live *release) {
-	for _, o := range l.objects {
-		if live.Artifact != "" && o.GetKind() == "Deployment" && live.isArtifactWorkload(o) {
-			setField(o.Object, trackLive, "spec", "template", "metadata", "labels", labelTrack)
+func (x *clusterDeployment) buildLayout(ctx context.Context, a releaseState) (*trafficLayout, error) {
+	l := &trafficLayout{next: x.Releases[a.Beside], weight: a.Weight, share: a.Weight, previewHeader: x.Preview, currentReplicas: x.replicaLookup(ctx)}
+	live := x.Releases[a.Live]
+	for _, o := range live.allObjects() {
+		if isJob(o) {
+			continue
+		}
+		o = x.withHelmMetadata(live, o)
+		l.objects = append(l.objects, o)
+		if o.GetKind() == "Deployment" && trackOf(o) == trackLive {
 			l.liveDeployments = append(l.liveDeployments, o)
 		}
 	}
+	if l.next == nil {
+		return l, nil
+	}
+	return l, l.addCanary()
+}
+
+// trackOf returns the track label of a workload's pods, by which a Service can
+// distinguish live pods from those of the next release.
+func trackOf(o *object) string {
+	return stringField(o, "spec", "template", "metadata", "labels", labelTrack)
+}
+
+func setTrack(o *object, track string) {
+	setField(o.Object, track, "spec", "template", "metadata", "labels", labelTrack)
 }
 
 // pinServicesToLive restricts each Service that selects live pods to only those
@@ -101,28 +112,49 @@ var supportingKinds = []string{"ConfigMap", "Secret", "ServiceAccount", "Persist
 
 // addCanary adds the objects of the next release alongside the live one.
 func (l *trafficLayout) addCanary() error {
-	added := false
+	changed := false
 	for _, o := range l.next.Objects {
-		i := slices.IndexFunc(l.objects, func(live *object) bool { return keyOf(live) == keyOf(o) })
-		switch {
-		case slices.Contains(supportingKinds, o.GetKind()) && i < 0:
+		i := indexOf(l.objects, o)
+		if slices.Contains(supportingKinds, o.GetKind()) && i < 0 {
 			l.objects = append(l.objects, o.DeepCopy())
-		case isRollout(o) && i >= 0 && l.next.isArtifactWorkload(o):
-			l.objects[i], added = o.DeepCopy(), true
+		}
+		if !l.next.isArtifactWorkload(o) || isJob(o) || o.GetKind() == "CronJob" || i >= 0 && podTemplate(o) != nil && reflect.DeepEqual(podTemplate(o), podTemplate(l.objects[i])) {
+			continue
+		}
+		changed = true
+		switch services := l.servicesSelecting(o); {
+		case isRollout(o) && i >= 0:
+			l.objects[i].Object["spec"], l.isSplit = o.DeepCopy().Object["spec"], true
 			setField(l.objects[i].Object, []any{map[string]any{"setWeight": int64(l.weight)}, map[string]any{"pause": map[string]any{}}}, "spec", "strategy", "canary", "steps")
-		case o.GetKind() == "Deployment" && l.next.isArtifactWorkload(o):
-			services := l.servicesSelecting(o)
-			if len(services) > 0 {
-				added = true
-				l.addCanaryDeployment(o.DeepCopy(), i, services)
-			}
+		case o.GetKind() != "Deployment" || len(services) == 0:
+		case i >= 0 && trackOf(l.objects[i]) == "":
+			return &deploy.Failure{Code: "invalid_strategy", Message: fmt.Sprintf("cannot split traffic: the pods of %s were not started by Penstock, so a Service cannot distinguish them from new ones; deploy this change with the rolling strategy", keyOf(o))}
+		default:
+			l.isSplit = true
+			l.addCanaryDeployment(o.DeepCopy(), i, services)
 		}
 	}
-	if !added {
+	if changed && !l.isSplit {
 		return &deploy.Failure{Code: "invalid_strategy", Message: "cannot split traffic: the manifests have no Deployment with the image and a Service that selects its pods; use the rolling strategy"}
 	}
 	return nil
 }
+
+// checkShare rejects a canary whose real share of the traffic is far from its weight:
+// the version with less traffic would get more than twice or less than half of its
+// share, and be off by more than 10 points.
+func (l *trafficLayout) checkShare() error {
+	want, got := l.weight, l.share
+	if want > 50 {
+		want, got = 100-want, 100-got
+	}
+	if distance(want, got) <= 10 || got <= 2*want && 2*got >= want {
+		return nil
+	}
+	return &deploy.Failure{Code: "invalid_strategy", Message: fmt.Sprintf("a canary with weight %d would get %d%% of the traffic, because pod counts set the share when no HTTPRoute leads to the Service; add an HTTPRoute, run more replicas, or change the weight", l.weight, l.share)}
+}
+
+func distance(a, b int) int { return max(a-b, b-a) }
 
 // isRollout reports whether an object is an Argo Rollout, which splits traffic
 // itself.
@@ -140,6 +172,7 @@ func (l *trafficLayout) addCanaryDeployment(o *object, i int, services []*object
 	}
 	l.objects = append(l.objects, o)
 	routed := false
+	var direct []*object // the Services whose pods share the traffic evenly
 	for _, s := range services {
 		routes := l.routesTo(s)
 		for _, r := range routes {
@@ -154,6 +187,8 @@ func (l *trafficLayout) addCanaryDeployment(o *object, i int, services []*object
 			setField(s.Object, trackLive, "spec", "selector", labelTrack)
 		case l.weight == 100:
 			setField(s.Object, trackNext, "spec", "selector", labelTrack)
+		default:
+			direct = append(direct, s)
 		}
 	}
 	part := int64(math.Ceil(float64(size) * float64(l.weight) / 100))
@@ -164,6 +199,17 @@ func (l *trafficLayout) addCanaryDeployment(o *object, i int, services []*object
 		}
 	}
 	setField(o.Object, max(1, part), "spec", "replicas")
+	for _, s := range direct {
+		total := max(1, part)
+		for _, live := range l.liveDeployments {
+			if slices.Contains(l.servicesSelecting(live), s) {
+				total += desiredReplicas(live, l.currentReplicas)
+			}
+		}
+		if share := int(math.Round(100 * float64(max(1, part)) / float64(total))); !routed && distance(share, l.weight) > distance(l.share, l.weight) {
+			l.share = share
+		}
+	}
 }
 
 // replicasForWeight returns the replica count of a version that gets weight percent
@@ -173,11 +219,6 @@ func replicasForWeight(size int64, weight int) int64 {
 		return size
 	}
 	return max(1, int64(math.Round(float64(size)*float64(weight)/float64(100-weight))))
-}
-
-func hasField(o *object, path ...string) bool {
-	_, found, _ := unstructured.NestedFieldNoCopy(o.Object, path...)
-	return found
 }
 
 // desiredReplicas returns a workload's replica count, from its manifest or else from

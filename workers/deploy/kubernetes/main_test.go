@@ -3,6 +3,7 @@ package kubernetes_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -77,7 +78,8 @@ func newTestEnv(t *testing.T, manifests string) *testEnv {
 
 func (s *testEnv) writeManifest(name, text string) {
 	s.Helper()
-	if err := os.WriteFile(filepath.Join(s.target["path"].(string), name), []byte(text), 0o600); err != nil {
+	path := filepath.Join(s.path(), name)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
 		s.Fatal(err)
 	}
 }

@@ -36,19 +36,16 @@ func labelValue(text string) string {
 // setOwnership annotates an object with its owning environment, and the run and
 // fence that applied it.
 func (s envScope) setOwnership(o *object, run string, fence events.Fence) {
-	labels, annotations := o.GetLabels(), o.GetAnnotations()
-	if labels == nil {
-		labels = map[string]string{}
-	}
-	if annotations == nil {
-		annotations = map[string]string{}
-	}
-	labels[labelEnvironment] = labelValue(s.environment)
-	annotations[annotationInstallation], annotations[annotationEnvironment] = s.installation, s.environment
-	annotations[annotationRun], annotations[annotationFence] = run, fmt.Sprintf("%d.%d", fence.Grant, fence.Version)
-	o.SetLabels(labels)
-	o.SetAnnotations(annotations)
+	setField(o.Object, labelValue(s.environment), "metadata", "labels", labelEnvironment)
+	setAnnotation(o, annotationInstallation, s.installation)
+	setAnnotation(o, annotationEnvironment, s.environment)
+	setAnnotation(o, annotationRun, run)
+	setAnnotation(o, annotationFence, formatFence(fence))
 }
+
+func formatFence(fence events.Fence) string { return fmt.Sprintf("%d.%d", fence.Grant, fence.Version) }
+
+const codeOwnedByOthers = "owned_by_others"
 
 // isManaged reports whether any environment owns an object.
 func isManaged(o *object) bool { return o.GetAnnotations()[annotationInstallation] != "" }
@@ -74,7 +71,7 @@ func (s envScope) checkOwnership(o *object, fence events.Fence) error {
 		if o.GetNamespace() != "" {
 			at = "-n " + o.GetNamespace() + " " + at
 		}
-		return &deploy.Failure{Code: "owned_by_others", Message: fmt.Sprintf("%s belongs to %s; use another name or namespace, or remove it from that environment; to take it over, run: kubectl annotate %s %s-", keyOf(o), whose, at, annotationInstallation)}
+		return &deploy.Failure{Code: codeOwnedByOthers, Message: fmt.Sprintf("%s belongs to %s; use another name or namespace, or remove it from that environment; to take it over, run: kubectl annotate %s %s-", keyOf(o), whose, at, annotationInstallation)}
 	}
 	var has events.Fence
 	fmt.Sscanf(o.GetAnnotations()[annotationFence], "%d.%d", &has.Grant, &has.Version)

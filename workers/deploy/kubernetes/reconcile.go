@@ -4,15 +4,13 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/penstock-cd/penstock/workers/deploy"
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
 )
 
@@ -20,8 +18,37 @@ import (
 // applies the workloads, waits until they are healthy, shifts the traffic, and
 // prunes obsolete objects.
 func (x *clusterDeployment) reconcile(ctx context.Context, a releaseState) error {
+	live := x.Releases[a.Live]
 	objects, err := x.buildObjects(ctx, a, false)
 	if err != nil {
+		return err
+	}
+	x.reporter.Progress("applying the manifests")
+	if !live.isChart() || x.needsStagedUpgrade(a) {
+		if err := x.rollOut(ctx, a, objects); err != nil {
+			return err
+		}
+	}
+	if a.Beside != "" {
+		return nil
+	}
+	if err := x.reconcileHelm(ctx, a, objects); err != nil {
+		return err
+	}
+	if err := x.prune(ctx, a); err != nil {
+		return err
+	}
+	if live != nil {
+		live.Ran, live.Finished = true, nil
+	}
+	return nil
+}
+
+// rollOut applies the objects of a release state stage by stage, and moves the traffic
+// to them.
+func (x *clusterDeployment) rollOut(ctx context.Context, a releaseState, objects []*object) error {
+	newest := cmp.Or(a.Beside, a.Live)
+	if err := x.runPreHooks(ctx, a); err != nil {
 		return err
 	}
 	if a.Beside != "" {
@@ -29,65 +56,116 @@ func (x *clusterDeployment) reconcile(ctx context.Context, a releaseState) error
 			return err
 		}
 	}
-	x.reporter.Progress("applying the manifests")
-	slices.SortStableFunc(objects, func(a, b *object) int { return cmp.Compare(applyOrder(a), applyOrder(b)) })
+	stages := x.groupByStage(x.Releases[newest], objects)
+	order := slices.SortedFunc(maps.Keys(stages), compareStages)
 	var late []*object // applied last, so that traffic does not move until there are enough pods
-	ran := false
-	for _, o := range objects {
-		if podSpecs(o) != nil && !ran {
-			ran = true
-			if err := x.runJobs(ctx, a); err != nil {
-				return err
-			}
+	for _, s := range order {
+		if s.phase == phasePostSync {
+			break
 		}
-		existing, err := x.cluster.get(ctx, keyOf(o))
+		held, err := x.applyStage(ctx, a, stages[s], true)
 		if err != nil {
 			return err
 		}
-		if existing != nil && (o.GetKind() == "Service" || isRoute(o) || isScaleDown(o, existing)) {
-			late = append(late, o)
-			continue
-		}
-		if err := x.applyIfChanged(ctx, a, o); err != nil {
-			return err
-		}
+		late = append(late, held...)
 	}
-	if !ran {
-		if err := x.runJobs(ctx, a); err != nil {
-			return err
-		}
-	}
-	if err := x.waitForRollout(ctx, objects); err != nil {
+	if err := x.moveTraffic(ctx, a, objects, late); err != nil || a.Beside != "" {
 		return err
 	}
-	if a.Beside == "" {
-		if err := x.drainAndPrune(ctx, a, objects, late); err != nil {
-			return err
+	for _, s := range order {
+		if s.phase == phasePostSync {
+			if _, err := x.applyStage(ctx, a, stages[s], false); err != nil {
+				return err
+			}
 		}
 	}
-	return x.shiftTraffic(ctx, a, late, a.Beside != "")
+	return nil
+}
+
+// groupByStage returns the objects and the Jobs of release r by stage, in the order
+// in which they are applied.
+func (x *clusterDeployment) groupByStage(r *release, objects []*object) map[stage][]*object {
+	all := slices.Concat(r.pendingJobs(), objects)
+	slices.SortStableFunc(all, func(a, b *object) int { return cmp.Compare(applyOrder(a), applyOrder(b)) })
+	stages := map[stage][]*object{}
+	for _, o := range all {
+		s := x.stageOf(o)
+		if r.isChart() && s.phase != phaseSetup { // Helm has no waves, but a chart's Jobs may need its database
+			if s = (stage{phase: phaseSync}); r.isArtifactWorkload(o) {
+				s.wave = 1
+			}
+		}
+		stages[s] = append(stages[s], o)
+	}
+	return stages
+}
+
+// applyOrder returns the sort key that orders the objects of a stage.
+func applyOrder(o *object) int {
+	switch {
+	case o.GetKind() == "Namespace":
+		return 0
+	case isCRD(o):
+		return 1
+	case isJob(o):
+		return 3
+	case podSpecs(o) != nil:
+		return 4
+	}
+	return 2
+}
+
+// applyStage applies objects, runs Jobs and waits until all are healthy. If hold is
+// set, it skips and returns the objects that would move traffic.
+func (x *clusterDeployment) applyStage(ctx context.Context, a releaseState, objects []*object, hold bool) (held []*object, err error) {
+	for _, o := range objects {
+		if isJob(o) {
+			if err := x.runJob(ctx, o, cmp.Or(a.Beside, a.Live)); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		existing, err := x.cluster.get(ctx, keyOf(o))
+		if err != nil {
+			return nil, err
+		}
+		if hold && existing != nil && (isService(o) || isRoute(o) || o.GetKind() == "Ingress" || isScaleDown(o, existing)) {
+			held = append(held, o)
+		} else if err := x.applyIfChanged(ctx, a, o); err != nil {
+			return nil, err
+		}
+	}
+	return held, x.waitForRollout(ctx, a, objects)
 }
 
 // isScaleDown reports whether o reduces a workload's replicas without changing its
-// images.
+// pods.
 func isScaleDown(o, existing *object) bool {
-	want, ok, _ := unstructured.NestedInt64(o.Object, "spec", "replicas")
-	return ok && want < intField(existing, "spec", "replicas") && slices.Equal(containerImages(o), containerImages(existing))
+	return hasField(o, "spec", "replicas") && intField(o, "spec", "replicas") < intField(existing, "spec", "replicas") &&
+		podSpecs(o) != nil && slices.Equal(containerImages(o), containerImages(existing))
 }
 
-func containerImages(o *object) (all []string) {
-	for _, pod := range podSpecs(o) {
-		for _, c := range podContainers(pod) {
-			all = append(all, fmt.Sprint(c["image"]))
+// hasCanaryCopies reports whether objects of a canary may exist.
+func (x *clusterDeployment) hasCanaryCopies() bool {
+	return slices.ContainsFunc(x.Objects, func(k objectKey) bool {
+		return k.Kind == "Deployment" && strings.HasSuffix(k.Name, nextSuffix) && !x.isInManifests(k)
+	})
+}
+
+// isInManifests reports whether any stored release has an object.
+func (x *clusterDeployment) isInManifests(k objectKey) bool {
+	for _, r := range x.Releases {
+		if indexOf(r.Objects, k.newObject()) >= 0 {
+			return true
 		}
 	}
-	return all
+	return false
 }
 
 // isolateCanary keeps traffic away from new canary pods until they are healthy.
 func (x *clusterDeployment) isolateCanary(ctx context.Context, a releaseState) error {
 	for _, k := range x.Objects {
-		if strings.HasSuffix(k.Name, nextSuffix) && k.Kind == "Deployment" {
+		if strings.HasSuffix(k.Name, nextSuffix) && k.Kind == "Deployment" && !x.isInManifests(k) {
 			if there, err := x.cluster.get(ctx, k); there != nil || err != nil { // an existing canary may already receive traffic
 				return err
 			}
@@ -97,27 +175,59 @@ func (x *clusterDeployment) isolateCanary(ctx context.Context, a releaseState) e
 	if err != nil {
 		return err
 	}
-	for _, o := range pinned {
-		if o.GetKind() == "Service" {
-			if err := x.applyIfChanged(ctx, a, o); err != nil {
-				return err
-			}
+	return x.applyAll(ctx, a, filterObjects(pinned, isService))
+}
+
+// endpointPropagationDelay is how long a change to a Service's selector may take to
+// affect traffic. Until then, the old pods still receive requests.
+const endpointPropagationDelay = 2 * time.Second
+
+// moveTraffic applies the late objects. Unless a has a canary, it then drains and
+// prunes what no longer receives traffic.
+func (x *clusterDeployment) moveTraffic(ctx context.Context, a releaseState, objects, late []*object) error {
+	first, hadCanary := late, a.Beside == "" && x.hasCanaryCopies()
+	if hadCanary {
+		pinned, err := x.buildObjects(ctx, a, true)
+		if err != nil {
+			return err
+		}
+		first = filterObjects(pinned, func(o *object) bool { return indexOf(late, o) >= 0 })
+	}
+	if err := x.applyAll(ctx, a, first); err != nil {
+		return err
+	}
+	if err := x.waitForRollout(ctx, a, first); err != nil { // a workload that shrinks may also change
+		return err
+	}
+	if err := x.waitForRoutes(ctx, objects, a.Beside != "" || hadCanary); err != nil || a.Beside != "" {
+		return err
+	}
+	obsolete, err := x.findObsolete(ctx, x.Releases[a.Live])
+	if err != nil {
+		return err
+	}
+	servesTraffic := func(o *object) bool {
+		return isService(o) || podSpecs(o) != nil && !isJob(o) && o.GetKind() != "CronJob"
+	}
+	if len(late) > 0 && slices.ContainsFunc(obsolete, servesTraffic) && !repeat.Pause(ctx, max(time.Duration(x.Drain), endpointPropagationDelay)) {
+		return context.Cause(ctx)
+	}
+	if !hadCanary {
+		return nil
+	}
+	if err := x.prune(ctx, a); err != nil { // the canary's pods must be gone before the Services select all pods again
+		return err
+	}
+	return x.applyAll(ctx, a, late)
+}
+
+func (x *clusterDeployment) applyAll(ctx context.Context, a releaseState, objects []*object) error {
+	for _, o := range objects {
+		if err := x.applyIfChanged(ctx, a, o); err != nil {
+			return err
 		}
 	}
 	return nil
-}
-
-// applyOrder returns the sort key that orders objects for applying.
-func applyOrder(o *object) int {
-	switch {
-	case o.GetKind() == "Namespace":
-		return 0
-	case o.GetKind() == "CustomResourceDefinition":
-		return 1
-	case podSpecs(o) != nil:
-		return 3
-	}
-	return 2
 }
 
 // applyIfChanged applies an object unless this deployment has already applied the
@@ -125,169 +235,55 @@ func applyOrder(o *object) int {
 // annotations.
 func (x *clusterDeployment) applyIfChanged(ctx context.Context, a releaseState, o *object) error {
 	text, err := json.Marshal(o)
-	if err != nil || x.applied[keyOf(o)] == string(text) {
+	if err != nil || x.applied[idOf(o)] == string(text) {
 		return err
 	}
-	now, err := x.applyFenced(ctx, o, a.Live != preexistingRelease)
-	if err == nil && o.GetKind() == "CustomResourceDefinition" {
-		err = x.waitForCondition(ctx, now, "Established")
+	err = x.applyFenced(ctx, o, a.Live != preexistingRelease)
+	if err == nil && isCRD(o) {
+		err = x.waitForEstablished(ctx, o)
 	}
 	if err == nil {
-		x.applied[keyOf(o)] = string(text)
+		x.applied[idOf(o)] = string(text)
 	}
 	return err
 }
 
-// shiftTraffic applies the objects that move traffic. If wait is set, it waits for
-// gateways to accept the routes.
-func (x *clusterDeployment) shiftTraffic(ctx context.Context, a releaseState, objects []*object, wait bool) error {
-	for _, o := range objects {
-		if err := x.applyIfChanged(ctx, a, o); err != nil {
-			return err
-		}
+// applyFenced applies o, unless the object belongs to another environment or to a
+// newer task.
+func (x *clusterDeployment) applyFenced(ctx context.Context, o *object, annotate bool) error {
+	o = o.DeepCopy()
+	if annotate {
+		x.setOwnership(o, x.request.Run, x.request.Fence)
 	}
-	for _, o := range objects {
-		if wait && isRoute(o) {
-			if err := x.waitForRouteAccepted(ctx, o); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// drainAndPrune moves traffic away from canary pods, and then removes the objects
-// that are not part of the release state a.
-func (x *clusterDeployment) drainAndPrune(ctx context.Context, a releaseState, objects, late []*object) error {
-	if slices.ContainsFunc(x.Objects, func(k objectKey) bool { return strings.HasSuffix(k.Name, nextSuffix) }) && a.Live != "" {
-		pinned, err := x.buildObjects(ctx, a, true)
+	for {
+		existing, err := x.claimObject(ctx, o)
 		if err != nil {
 			return err
 		}
-		pinned = slices.DeleteFunc(pinned, func(o *object) bool {
-			return !slices.ContainsFunc(late, func(l *object) bool { return keyOf(l) == keyOf(o) })
-		})
-		if err := x.shiftTraffic(ctx, a, pinned, true); err != nil {
+		o.SetResourceVersion("")
+		if existing != nil {
+			keepRolloutSelector(o, existing)
+			o.SetResourceVersion(existing.GetResourceVersion())
+		}
+		if _, err = x.cluster.apply(ctx, o); !apierrors.IsConflict(err) || ctx.Err() != nil { // retry on a conflict, because the object's status may have changed
 			return err
 		}
-		if !repeat.Pause(ctx, max(time.Duration(x.Drain), endpointPropagationDelay)) {
-			return context.Cause(ctx)
-		}
 	}
-	return x.prune(ctx, a, objects)
 }
 
-// endpointPropagationDelay is how long a change to a Service's selector may take to
-// affect traffic. Until then, the old pods still receive requests.
-const endpointPropagationDelay = 2 * time.Second
-
-// neverPrunedKinds are never deleted, because others may use their contents or data
-// would be lost.
-var neverPrunedKinds = []string{"Namespace", "CustomResourceDefinition", "PersistentVolumeClaim"}
-
-// deletionTimeout is how long deleted pods may take to terminate.
-const deletionTimeout = time.Minute
-
-// prune deletes the environment's objects that are not part of a release state.
-func (x *clusterDeployment) prune(ctx context.Context, a releaseState, objects []*object) error {
-	stays := map[objectKey]bool{}
-	for _, o := range objects {
-		stays[keyOf(o)] = true
-	}
-	if live := x.Releases[a.Live]; live != nil {
-		for _, o := range live.Objects {
-			stays[keyOf(o)] = true // keep every object of the live release, including its Jobs
-		}
-	}
-	var gone, left []objectKey
-	for _, k := range x.Objects {
-		if stays[k] {
-			left = append(left, k)
-			continue
-		}
-		existing, err := x.cluster.get(ctx, k)
-		if f, ok := errors.AsType[*deploy.Failure](err); ok && f.Code == codeUnknownKind {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		switch {
-		case existing == nil || !x.ownsObject(existing):
-			continue
-		case slices.Contains(neverPrunedKinds, k.Kind):
-			x.reporter.Note(k.String() + " is no longer in the manifests but was not deleted")
-			continue
+// claimObject checks that this task may write the object with the identity of o, and
+// prepares it for the update. It returns the object, or nil if it does not exist.
+func (x *clusterDeployment) claimObject(ctx context.Context, o *object) (*object, error) {
+	for {
+		existing, err := x.cluster.getIfServed(ctx, keyOf(o))
+		if err != nil || existing == nil {
+			return nil, err
 		}
 		if err := x.checkOwnership(existing, x.request.Fence); err != nil {
-			return err
+			return nil, err
 		}
-		if err := x.cluster.remove(ctx, k); err != nil {
-			return err
-		}
-		delete(x.applied, k)
-		x.reporter.Note("removed " + k.String())
-		gone = append(gone, k)
-	}
-	x.Objects = left
-	ending, cancel := context.WithTimeout(ctx, deletionTimeout)
-	defer cancel()
-	for _, k := range gone {
-		if err := x.cluster.waitForDeletion(ending, k); err != nil && ctx.Err() == nil {
-			x.reporter.Note(k.String() + " is still terminating")
+		if existing, err = x.cluster.prepareUpdate(ctx, o, existing); !apierrors.IsConflict(err) || ctx.Err() != nil {
+			return existing, err
 		}
 	}
-	return ctx.Err()
-}
-
-// waitForRouteAccepted waits until the gateways have accepted a route.
-func (x *clusterDeployment) waitForRouteAccepted(ctx context.Context, o *object) error {
-	limit := time.Now().Add(time.Duration(x.HealthTimeout))
-	return poll(ctx, func() (bool, error) {
-		existing, err := x.cluster.get(ctx, keyOf(o))
-		if err != nil || existing == nil {
-			return false, err
-		}
-		why := "no gateway has responded"
-		parents, _, _ := unstructured.NestedSlice(existing.Object, "status", "parents")
-		taken := len(parents) > 0
-		for _, p := range parents {
-			p, _ := p.(map[string]any)
-			for _, name := range []string{"Accepted", "ResolvedRefs"} {
-				if c := findCondition(p, name); c["status"] != "True" || c["observedGeneration"] != existing.GetGeneration() {
-					taken = false
-					message, _ := c["message"].(string)
-					why = cmp.Or(message, why)
-				}
-			}
-		}
-		if !taken && time.Now().After(limit) {
-			return false, &deploy.Failure{Code: "route_refused", Message: fmt.Sprintf("the traffic weights of %s were not accepted within %s: %s", keyOf(o), x.HealthTimeout, why), Retryable: true}
-		}
-		return taken, nil
-	})
-}
-
-// findCondition returns the named entry of a status's "conditions" list, or an empty
-// map.
-func findCondition(of map[string]any, name string) map[string]any {
-	list, _, _ := unstructured.NestedSlice(of, "conditions")
-	for _, c := range list {
-		if c, ok := c.(map[string]any); ok && c["type"] == name {
-			return c
-		}
-	}
-	return map[string]any{}
-}
-
-// waitForCondition waits until an object's named condition is True.
-func (x *clusterDeployment) waitForCondition(ctx context.Context, o *object, name string) error {
-	return poll(ctx, func() (bool, error) {
-		there, err := x.cluster.get(ctx, keyOf(o))
-		if err != nil || there == nil {
-			return false, err
-		}
-		status, _, _ := unstructured.NestedMap(there.Object, "status")
-		return findCondition(status, name)["status"] == "True", nil
-	})
 }

@@ -1,27 +1,20 @@
 package kubernetes
 
 import (
-	"bytes"
-	"compress/gzip"
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/penstock-cd/penstock/events/render"
-
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workers/deploy"
 )
 
@@ -50,7 +43,11 @@ type environmentRecord struct {
 	Now      releaseState        `json:"now"`
 	Attempts []attempt           `json:"attempts,omitempty"` // oldest first
 	Objects  []objectKey         `json:"objects,omitempty"`  // all objects that may exist
+	Stopped  string              `json:"stopped,omitempty"`  // the release that was live before a stop
+	Retained []objectKey         `json:"retained,omitempty"` // objects that left the manifests and were not deleted
 	Releases map[string]*release `json:"releases,omitempty"`
+	// Helm has the latest revision that Penstock started for each Helm release, by name.
+	Helm map[string]*helmOperation `json:"helm,omitempty"`
 }
 
 // Limits of an environmentRecord.
@@ -100,13 +97,15 @@ func (m *recordStore) reload(ctx context.Context) error {
 	m.environmentRecord, m.resourceVersion = environmentRecord{}, ""
 	if err == nil && o != nil {
 		m.resourceVersion = o.GetResourceVersion()
-		text, _, _ := unstructured.NestedString(o.Object, "data", "record")
-		if err = decodeRecord(text, &m.environmentRecord); err != nil {
+		if m.environmentRecord, err = decodeRecord(o); err != nil {
 			err = fmt.Errorf("cannot read secret %s in namespace %s: %w", m.secretKey.Name, m.secretKey.Namespace, err)
 		}
 	}
 	if m.Releases == nil {
 		m.Releases = map[string]*release{}
+	}
+	if m.Helm == nil {
+		m.Helm = map[string]*helmOperation{}
 	}
 	return err
 }
@@ -115,17 +114,21 @@ func (m *recordStore) reload(ctx context.Context) error {
 // it was read.
 func (m *recordStore) save(ctx context.Context) error {
 	text, err := encodeRecord(m.environmentRecord)
+	for keep := retainedReleases - 1; err == nil && keep >= 0 && base64.StdEncoding.DecodedLen(len(text)) > maxRecordSize; keep-- {
+		m.dropOldReleases(keep)
+		text, err = encodeRecord(m.environmentRecord)
+	}
 	if err != nil {
 		return err
 	}
 	if size := base64.StdEncoding.DecodedLen(len(text)); size > maxRecordSize {
-		return &deploy.Failure{Code: "manifests_too_large", Message: fmt.Sprintf("the manifests of recent releases take %d KB compressed, but the cluster can store only %d KB; leave out large definitions that rarely change", size/1000, maxRecordSize/1000)}
+		return &deploy.Failure{Code: "manifests_too_large", Message: fmt.Sprintf("the live and the new manifests take %d KB compressed, but the cluster can store only %d KB; leave out large definitions that rarely change", size/1000, maxRecordSize/1000)}
 	}
 	o := m.secretKey.newObject()
 	o.SetLabels(map[string]string{labelEnvironment: labelValue(m.environment), labelRole: "record"})
 	o.SetAnnotations(map[string]string{annotationInstallation: m.installation, annotationEnvironment: m.environment})
 	o.SetResourceVersion(m.resourceVersion)
-	o.Object["data"] = map[string]any{"record": text}
+	o.Object["data"] = map[string]any{recordDataKey: text}
 	r, _, err := m.cluster.resourceClient(ctx, m.secretKey)
 	if err != nil {
 		return err
@@ -147,7 +150,7 @@ func (m *recordStore) save(ctx context.Context) error {
 		if there == nil {
 			return errStale
 		}
-		if is, _, _ := unstructured.NestedString(there.Object, "data", "record"); is != text { // if the stored record is ours, the write succeeded and only the response was lost
+		if stringField(there, "data", recordDataKey) != text { // if the stored record is ours, the write succeeded and only the response was lost
 			return errStale
 		}
 		now, err = there, nil
@@ -170,8 +173,14 @@ func (m *recordStore) findAttempt(id string) *attempt {
 // trimHistory drops old attempts and unreferenced releases.
 func (m *recordStore) trimHistory() {
 	m.Attempts = m.Attempts[max(0, len(m.Attempts)-retainedAttempts):]
-	used := map[string]bool{m.Now.Beside: true}
-	for name, n := m.Now.Live, 0; m.Releases[name] != nil && n <= retainedReleases && !used[name]; n++ {
+	m.dropOldReleases(retainedReleases)
+}
+
+// dropOldReleases drops all releases except those in use and the newest keep that were
+// live before.
+func (m *recordStore) dropOldReleases(keep int) {
+	used := map[string]bool{m.Now.Beside: true, m.Stopped: true}
+	for name, n := m.Now.Live, 0; m.Releases[name] != nil && n <= keep && !used[name]; n++ {
 		used[name] = true
 		name = m.Releases[name].Before
 	}
@@ -185,24 +194,4 @@ func (m *recordStore) trimHistory() {
 			delete(m.Releases, name)
 		}
 	}
-}
-
-// encodeRecord encodes a value as gzipped JSON in base64, for a Secret.
-func encodeRecord(v any) (string, error) {
-	var out bytes.Buffer
-	z := gzip.NewWriter(&out)
-	err := errors.Join(json.NewEncoder(z).Encode(v), z.Close())
-	return base64.StdEncoding.EncodeToString(out.Bytes()), err
-}
-
-func decodeRecord(text string, v any) error {
-	packed, err := base64.StdEncoding.DecodeString(text)
-	if err != nil {
-		return err
-	}
-	z, err := gzip.NewReader(bytes.NewReader(packed))
-	if err != nil {
-		return err
-	}
-	return json.NewDecoder(io.LimitReader(z, 100<<20)).Decode(v)
 }

@@ -21,9 +21,9 @@ items:
 	if got := r.skipOneTimeWork(); len(got) != 2 || got[0].Name != "migrate" || got[1].Name != "seed" {
 		t.Errorf("skipped %v", got)
 	}
-	x := &clusterDeployment{recordStore: &recordStore{environmentRecord: environmentRecord{Releases: map[string]*release{"r": r}}}} // no cluster, so running a Job would panic
-	if err := x.runJobs(t.Context(), releaseState{Live: "r"}); err != nil {
-		t.Fatal(err)
+	x := &clusterDeployment{recordStore: &recordStore{environmentRecord: environmentRecord{Releases: map[string]*release{"r": r}}}}
+	if jobs := r.pendingJobs(); len(jobs) > 0 {
+		t.Errorf("Jobs would run: %v", jobs)
 	}
 	applied, err := x.buildObjects(t.Context(), releaseState{Live: "r"}, false)
 	var names []string

@@ -3,7 +3,6 @@ package kubernetes
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -30,39 +29,85 @@ type manifestSource struct {
 	request   deploy.Request
 	artifacts workers.Artifacts
 	reporter  deploy.Reporter
+	location  *manifestLocation // nil until the manifests are fetched
 }
+
+// manifestLocation is where the fetched manifests are on this host.
+type manifestLocation struct {
+	path      string
+	isChart   bool
+	valuesDir string // the base of relative values files
+}
+
+const codeInvalidManifests = "invalid_manifests"
 
 func manifestErrorf(format string, args ...any) error {
-	return &deploy.Failure{Code: "invalid_manifests", Message: fmt.Sprintf(format, args...)}
+	return &deploy.Failure{Code: codeInvalidManifests, Message: fmt.Sprintf(format, args...)}
 }
 
-// readObjects returns the unmodified objects of the manifests.
-func (s *manifestSource) readObjects(ctx context.Context) ([]*object, error) {
-	path, err := s.fetchManifests(ctx)
-	if err != nil {
+// locate fetches the manifests, once for all clusters.
+func (s *manifestSource) locate(ctx context.Context, helm *helmClient) (*manifestLocation, error) {
+	if s.location != nil {
+		return s.location, nil
+	}
+	l := &manifestLocation{}
+	var err error
+	if l.path, err = s.fetchManifests(ctx); err != nil {
 		return nil, err
 	}
+	l.valuesDir = l.path
+	if info, err := os.Stat(l.path); err == nil && !info.IsDir() && s.Chart != "" { // the artifact is a values file
+		l.valuesDir, s.Values = "", append([]string{l.path}, s.Values...)
+	}
+	switch l.isChart = s.Chart != "" || hasFile(l.path, "Chart.yaml") && !hasFile(l.path, kustomizationFiles...); {
+	case s.Chart != "":
+		l.path, err = s.pullChart(ctx, helm)
+	case l.isChart:
+		l.path, err = s.buildDependencies(ctx, helm, l.path)
+	}
+	if err == nil {
+		s.location = l
+	}
+	return l, err
+}
+
+var kustomizationFiles = []string{"kustomization.yaml", "kustomization.yml", "Kustomization"}
+
+// hasFile reports whether a directory has one of the named files.
+func hasFile(dir string, names ...string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { _, err := os.Stat(filepath.Join(dir, name)); return err == nil })
+}
+
+// expand substitutes the deployment's variables in a setting.
+func (s *manifestSource) expand(setting string) (string, error) {
+	variables := s.request.Environ()
+	maps.Copy(variables, s.Env)
+	return driver.Expand(setting, variables)
+}
+
+// readObjects returns the unmodified objects of the plain manifests at path.
+func (s *manifestSource) readObjects(ctx context.Context, path string) ([]*object, error) {
 	text, err := s.renderManifests(ctx, path)
 	if err != nil {
 		return nil, err
 	}
 	var objects []*object
-	for name, content := range text {
-		found, err := decodeObjects(content)
+	for _, name := range slices.Sorted(maps.Keys(text)) {
+		found, err := decodeObjects(text[name])
 		if err != nil {
 			return nil, manifestErrorf("%s: %v", name, err)
 		}
 		objects = append(objects, found...)
 	}
-	if len(objects) == 0 {
-		return nil, manifestErrorf("no manifests found in %s", s.displayPath())
-	}
-	slices.SortStableFunc(objects, func(a, b *object) int { return strings.Compare(keyOf(a).String(), keyOf(b).String()) }) // sort for a stable order, because the objects came from a map
+	slices.SortStableFunc(objects, func(a, b *object) int { return strings.Compare(keyOf(a).String(), keyOf(b).String()) })
 	return objects, nil
 }
 
 // displayPath returns the location of the manifests, for messages.
 func (s *manifestSource) displayPath() string {
+	if s.Chart != "" {
+		return "chart " + s.Chart
+	}
 	if s.Repository == "" && s.Path == "" {
 		return "the artifact"
 	}
@@ -74,9 +119,7 @@ func (s *manifestSource) fetchManifests(ctx context.Context) (string, error) {
 	dir := filepath.Join(s.request.Job.Dir, "manifests")
 	switch {
 	case s.Repository != "":
-		variables := s.request.Environ()
-		maps.Copy(variables, s.Env)
-		commit, err := driver.Expand(s.Commit, variables)
+		commit, err := s.expand(s.Commit)
 		if err != nil {
 			return "", err
 		}
@@ -84,9 +127,9 @@ func (s *manifestSource) fetchManifests(ctx context.Context) (string, error) {
 			return "", err
 		}
 		return s.resolveInside(dir)
-	case isImage(s.request.Artifact) && s.Path == "":
+	case isImage(s.deployedRef()) && s.Path == "" && s.Chart == "":
 		return "", driver.Invalid(s.request, "kubernetes", errors.New("set path to the location of the image's manifests, and also repository and commit if they are not on the worker's host"))
-	case isImage(s.request.Artifact) || filepath.IsAbs(s.Path):
+	case isImage(s.deployedRef()) || filepath.IsAbs(s.Path):
 		return filepath.Abs(s.Path) // relative to the worker's working directory
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -110,6 +153,9 @@ func (s *manifestSource) fetchManifests(ctx context.Context) (string, error) {
 	}
 	if err := s.runTool(ctx, nil, "tar", "-xzf", file, "-C", files); err != nil {
 		return "", err
+	}
+	if entries, _ := os.ReadDir(files); s.Path == "" && len(entries) == 1 && entries[0].IsDir() && hasFile(filepath.Join(files, entries[0].Name()), "Chart.yaml") {
+		return filepath.Join(files, entries[0].Name()), nil // the layout of helm package
 	}
 	return s.resolveInside(files)
 }
@@ -147,26 +193,17 @@ func (s *manifestSource) renderManifests(ctx context.Context, path string) (map[
 	if err != nil {
 		return nil, manifestErrorf("cannot find %s: %v", s.displayPath(), errors.Unwrap(err))
 	}
-	has := func(names ...string) bool {
-		return slices.ContainsFunc(names, func(name string) bool { _, err := os.Stat(filepath.Join(path, name)); return err == nil })
-	}
 	var out bytes.Buffer
 	switch {
 	case !info.IsDir():
 		text, err := os.ReadFile(path)
 		return map[string][]byte{s.displayPath(): text}, err
-	case has("kustomization.yaml", "kustomization.yml", "Kustomization"):
+	case hasFile(path, kustomizationFiles...):
 		err := s.runTool(ctx, &out, "kustomize", "build", path)
 		if _, missing := errors.AsType[*proc.StartError](err); missing {
 			err = s.runTool(ctx, &out, "kubectl", "kustomize", path)
 		}
 		return map[string][]byte{"kustomize build " + s.displayPath(): out.Bytes()}, err
-	case has("Chart.yaml"):
-		args, err := s.helmCommand(path)
-		if err == nil {
-			err = s.runTool(ctx, &out, args...)
-		}
-		return map[string][]byte{"helm template " + s.displayPath(): out.Bytes()}, err
 	}
 	return readManifestDir(path)
 }
@@ -186,42 +223,6 @@ func readManifestDir(path string) (map[string][]byte, error) {
 		}
 	}
 	return text, err
-}
-
-// helmCommand returns the command that renders a chart. The environment's
-// configuration overrides the chart's values.
-func (s *manifestSource) helmCommand(path string) ([]string, error) {
-	name := s.Release
-	if name == "" {
-		text, err := os.ReadFile(filepath.Join(path, "Chart.yaml"))
-		if err != nil {
-			return nil, err
-		}
-		var chart struct{ Name string }
-		if err := yaml.Unmarshal(text, &chart); err != nil {
-			return nil, manifestErrorf("Chart.yaml: %v", err)
-		}
-		name = chart.Name
-	}
-	args := []string{"helm", "template", name, path, "--include-crds"}
-	if s.Namespace != "" {
-		args = append(args, "--namespace", s.Namespace)
-	}
-	for _, file := range s.Values {
-		args = append(args, "--values", filepath.Join(path, file))
-	}
-	if len(s.request.Config) > 0 {
-		text, err := json.Marshal(s.request.Config)
-		if err != nil {
-			return nil, err
-		}
-		file := filepath.Join(s.request.Job.Dir, "config.json")
-		if err := os.WriteFile(file, text, 0o600); err != nil {
-			return nil, err
-		}
-		args = append(args, "--values", file)
-	}
-	return args, nil
 }
 
 // runTool runs a local program. It returns a *proc.StartError if the program is

@@ -29,6 +29,10 @@ func (m *recordStore) addLiveStatus(ctx context.Context, all *events.TargetInfo)
 	if all.Artifact == "" {
 		all.Artifact = live.Artifact
 	}
+	named := map[string]string{}
+	for _, a := range live.Artifacts {
+		named[a.reportedName()] = a.Ref
+	}
 	for _, o := range live.Objects {
 		if !live.isArtifactWorkload(o) || o.GetKind() == "Job" || o.GetKind() == "CronJob" {
 			continue
@@ -40,14 +44,26 @@ func (m *recordStore) addLiveStatus(ctx context.Context, all *events.TargetInfo)
 		if existing == nil {
 			continue
 		}
-		if image := driftedImage(o, existing, live.Artifact); image != "" {
-			all.Artifact = image
+		for _, a := range live.Artifacts {
+			switch image := driftedImage(o, existing, a.Ref); {
+			case image == "":
+			case a.Ref == live.Artifact:
+				all.Artifact, named[a.reportedName()] = image, image
+			default:
+				named[a.reportedName()] = image
+				all.Changed = cmp.Or(all.Changed, fmt.Sprintf("%s runs %s instead of %s", keyOf(o), events.ShortArtifact(image), events.ShortArtifact(a.Ref)))
+			}
+		}
+		if live.Artifact != "" && !m.ownsObject(existing) {
+			all.Changed = cmp.Or(all.Changed, keyOf(o).String()+" was replaced outside Penstock")
 		}
 		all.Changed = cmp.Or(all.Changed, describeDrift(existing))
 		want, ready := replicaCounts(existing)
 		all.Instances += int(want)
 		all.Healthy += int(min(want, ready))
 	}
+	delete(named, "")
+	all.Artifacts = cmp.Or(all.Artifacts, events.JoinArtifacts(named))
 	return nil
 }
 
@@ -58,12 +74,12 @@ func describeDrift(existing *object) string {
 	var deployed time.Time
 	fields := existing.GetManagedFields()
 	for _, f := range fields {
-		if f.Manager == fieldManager && f.Time != nil && f.Time.Time.After(deployed) {
+		if f.Manager == managerOf(existing) && f.Time != nil && f.Time.Time.After(deployed) {
 			deployed = f.Time.Time
 		}
 	}
 	for _, f := range fields {
-		if f.Manager != fieldManager && f.Subresource == "" && f.Time != nil && !f.Time.Time.Before(deployed) && f.FieldsV1 != nil && strings.Contains(f.FieldsV1.GetRawString(), `"f:containers"`) {
+		if f.Manager != managerOf(existing) && f.Subresource == "" && f.Time != nil && !f.Time.Time.Before(deployed) && f.FieldsV1 != nil && strings.Contains(f.FieldsV1.GetRawString(), `"f:containers"`) {
 			return fmt.Sprintf("%s was changed with %s", keyOf(existing), f.Manager)
 		}
 	}

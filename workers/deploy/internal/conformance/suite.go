@@ -319,7 +319,7 @@ func canaryRollback(t *testing.T, s *testEnv) {
 	v1, v2 := s.site.Artifact("v1", "ok"), s.site.Artifact("v2", "ok")
 	s.mustDo(deployment(v1, "canary"))
 	stop := s.startLoad()
-	for _, weights := range [][]int{{0}, {10}, {10, 60}, {10, 60, 100}} {
+	for _, weights := range [][]int{{0}, {25}, {25, 60}, {25, 60, 100}} {
 		for i, weight := range weights {
 			s.mustDo(step(v2, i+1, weight))
 		}

@@ -75,6 +75,9 @@ func (f *Frame) Guard(ctx context.Context) {
 // Targets returns what is running in the environments that this worker has deployed to.
 func (f *Frame) Targets() []events.TargetInfo { return f.drift.Targets() }
 
+// Open opens the environment of a task for an operation that only some targets have.
+func Open(ctx context.Context, f *Frame, t Task) (Environment, error) { return f.open(ctx, t) }
+
 func (f *Frame) open(ctx context.Context, t Task) (e Environment, err error) {
 	if t.Engine, err = f.engine.Await(ctx); err != nil {
 		return nil, Unavailable(err)
