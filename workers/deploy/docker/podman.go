@@ -8,13 +8,15 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
+
+	"github.com/penstock-cd/penstock/workers/internal/registry"
 )
 
 // This file covers the differences between Podman's Docker-compatible API and Docker's.
 
 // shortTag returns an image tag as Docker lists it. Podman adds a registry to every tag.
 func shortTag(tag string) string {
-	return strings.TrimPrefix(strings.TrimPrefix(tag, "docker.io/library/"), "localhost/")
+	return strings.TrimPrefix(registry.ShortName(tag), "localhost/")
 }
 
 // createNamedContainer creates a container, and returns a conflict error if its name is

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
+	"github.com/penstock-cd/penstock/workers/internal/registry"
 )
 
 // findPath returns the YAML path of a location's value, and whether its key may be
@@ -71,17 +72,17 @@ func (x *change) readValues(file []byte, path string) (values []string) {
 // imageSpellings returns the equivalent names of an image, starting with name. Only
 // Docker Hub images have more than one.
 func imageSpellings(name string) []string {
-	short := strings.TrimPrefix(strings.TrimPrefix(name, "index.docker.io/"), "docker.io/")
+	short := registry.ShortName(name)
 	if host, _, ok := strings.Cut(short, "/"); ok && (strings.ContainsAny(host, ".:") || host == "localhost") {
 		return []string{name}
 	}
-	short = strings.TrimPrefix(short, "library/")
 	paths, names := []string{short}, []string{name}
 	if !strings.Contains(short, "/") {
 		paths = append(paths, "library/"+short)
 	}
+	shortHost, longHost := registry.DefaultHosts()
 	for _, path := range paths {
-		names = append(names, path, "docker.io/"+path, "index.docker.io/"+path)
+		names = append(names, path, shortHost+"/"+path, longHost+"/"+path)
 	}
 	return names
 }

@@ -12,7 +12,10 @@ import (
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/deploy"
+	"github.com/penstock-cd/penstock/workers/internal/registry"
 )
+
+var hub, _ = registry.DefaultHosts()
 
 func withVersion(artifact, version string) map[string]any {
 	with := deployInputs(artifact)
@@ -26,7 +29,7 @@ func TestValueKeepsItsForm(t *testing.T) {
 		"tag and digest":     {file: "tag: 1.4@OLD", at: "tag", artifact: "SHOP:1.5@NEW", want: "tag: 1.5@NEW"},
 		"override":           {file: "images:\n- shop=SHOP@OLD", at: "images[0]", want: "images:\n- shop=SHOP@NEW"},
 		"shared neighbors":   {file: "a: {image: &i proxy}\nb: {image: *i}\nc: {image: {repository: db}}\nimage: SHOP:1", want: "a: {image: &i proxy}\nb: {image: *i}\nc: {image: {repository: db}}\nimage: SHOP@NEW"},
-		"Docker Hub":         {file: "image: acme/x:1", artifact: "docker.io/acme/x@NEW", want: "image: docker.io/acme/x@NEW"},
+		"Docker Hub":         {file: "image: acme/x:1", artifact: hub + "/acme/x@NEW", want: "image: " + hub + "/acme/x@NEW"},
 		"missing digest":     {file: "images:\n- name: SHOP\n  newTag: v1", want: "images:\n- name: SHOP\n  newTag: v1\n  digest: NEW"},
 		"artifact lacks tag": {file: "tag: 1.4@OLD", at: "tag", err: "has no tag"},
 		"repository":         {file: "repository: SHOP", at: "repository", err: "neither a digest nor an image"},

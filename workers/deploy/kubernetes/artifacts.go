@@ -14,6 +14,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events/targets"
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
+	"github.com/penstock-cd/penstock/workers/internal/registry"
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
@@ -47,11 +48,7 @@ func isImage(artifact string) bool { return strings.Contains(artifact, "@") }
 // repositoryOf returns an image's repository, without the prefixes that are optional
 // for Docker Hub.
 func repositoryOf(image string) string {
-	image = driver.Untagged(image)
-	for _, prefix := range []string{"index.docker.io/", "docker.io/", "library/"} {
-		image = strings.TrimPrefix(image, prefix)
-	}
-	return image
+	return registry.ShortName(driver.Untagged(image))
 }
 
 // matchScore rates how specifically the artifact refers to an image in the manifests.
