@@ -71,7 +71,6 @@ func (x *clusterDeployment) planChanges(ctx context.Context) ([]plannedChange, e
 	}
 	p := newClusterDeployment(x.config, store, x.request, x.reporter, x.helm)
 	p.planning, p.request.Fence = true, store.Fence
-	began := time.Now()
 	if _, err := x.source.locate(ctx, x.helm); err != nil {
 		return nil, err
 	}
@@ -86,7 +85,7 @@ func (x *clusterDeployment) planChanges(ctx context.Context) ([]plannedChange, e
 	}
 	d := &differ{}
 	if r.isChart() { // values that differ between two renderings are random, and cannot be planned
-		if !repeat.Pause(ctx, renderInterval-time.Since(began)) {
+		if !repeat.Pause(ctx, renderInterval) {
 			return nil, context.Cause(ctx)
 		}
 		again, err := p.readRelease(ctx)
