@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/integration/kubetest"
 	"github.com/penstock-cd/penstock/workers/deploy/command"
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
@@ -149,31 +150,54 @@ esac`,
 	s.deployAndRollBack(artifacts[0], artifacts[1], artifacts[2])
 }
 
+// helmTemplates fail an upgrade to v3 after its pods have started. They use a hook for
+// that, because Helm would wait five minutes for unhealthy pods.
+const helmTemplates = `apiVersion: apps/v1
+kind: Deployment
+metadata: {name: shop}
+spec:
+  selector: {matchLabels: {app: shop}}
+  template:
+    metadata: {labels: {app: shop}}
+    spec: {containers: [{name: shop, image: '{{ .Values.image }}'}]}
+{{- if hasSuffix "333" .Values.image }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata: {name: check, annotations: {helm.sh/hook: post-upgrade}}
+spec:
+  backoffLimit: 0
+  template:
+    metadata: {annotations: {` + kubetest.Ill + `: ` + kubetest.Crashes + `}}
+    spec: {restartPolicy: Never, containers: [{name: check, image: check}]}
+{{- end }}
+`
+
 func TestExampleHelm(t *testing.T) {
-	s := example(t, "Helm", map[string]string{"helm": `cd "$SERVER"
-case "$*" in
-"upgrade shop ./chart --install --wait --set-string image=shop@sha256:"*)
-	echo "${7#image=}" >> images
-	case $7 in *333) echo failed >> states; echo 'Error: UPGRADE FAILED: context deadline exceeded' >&2; exit 1 ;; esac
-	touch states; sed s/deployed/superseded/ states > older; mv older states
-	echo deployed >> states ;;
-"list --filter ^shop$ --deployed --failed --pending --uninstalling --output json")
-	if [ -e states ]; then echo "[{\"name\":\"shop\",\"status\":\"$(tail -1 states)\"}]"; else echo '[]'; fi ;;
-"history shop --output json") jq -nRc '[inputs] | to_entries | map({revision: (.key + 1), status: .value})' states ;;
-"get values shop --revision "*" --output json") echo "{\"image\":\"$(sed -n "$5p" images)\"}" ;;
-"uninstall shop --wait") rm states images ;;
-*) echo "Error: unknown command $*" >&2; exit 1 ;;
-esac`})
+	s := example(t, "Helm", nil)
+	cluster, programs, chart := kubetest.New(t), kubetest.Programs(t), filepath.Join(s.work, "chart")
+	if err := errors.Join(os.Mkdir(filepath.Join(chart, "templates"), 0o700),
+		os.WriteFile(filepath.Join(chart, "Chart.yaml"), []byte("{apiVersion: v2, name: shop, version: 1.0.0}"), 0o600),
+		os.WriteFile(filepath.Join(chart, "templates", "shop.yaml"), []byte(helmTemplates), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	env := s.target["env"].(map[string]any)
+	env["KUBECONFIG"], env["PATH"] = cluster.Kubeconfig, programs+":"+os.Getenv("PATH")
 	s.deployAndRollBack(v1, v2, v3)
-	manual := exec.Command(filepath.Join(s.work, "bin", "helm"), "upgrade", "shop", "./chart", "--install", "--wait", "--set-string", "image="+v3)
-	manual.Env = append(os.Environ(), "SERVER="+s.dir)
+	manual := exec.Command(filepath.Join(programs, "helm"), "upgrade", "shop", chart, "--wait", "--set-string", "image="+v3, "--kubeconfig", cluster.Kubeconfig)
 	if out, _ := manual.CombinedOutput(); !strings.Contains(string(out), "UPGRADE FAILED") {
 		t.Fatalf("%s", out)
 	}
 	if r := s.mustDo(deployInputs(v1)); r.Outputs["previous"] != v2 {
 		t.Errorf("after a failed manual upgrade, the previous version is %v", r.Outputs["previous"])
 	}
+	if got := cluster.Kubectl("get", "deployment", "shop", "-o", "jsonpath={..image}"); got != v1 {
+		t.Errorf("the Deployment has %s", got)
+	}
 	s.mustDo(map[string]any{"artifact": v1, "strategy": "recreate", "action": "remove"})
+	if got := cluster.Kubectl("get", "deployments,secrets", "-o", "name"); got != "" {
+		t.Errorf("the removal left %s", got)
+	}
 }
 
 func TestExampleNomad(t *testing.T) {
