@@ -31,7 +31,7 @@ spec:
 func TestCanary_ArgoRollouts(t *testing.T) {
 	t.Parallel()
 	s := newTestEnv(t, strings.NewReplacer("apps/v1", "argoproj.io/v1alpha1", "kind: Deployment", "kind: Rollout",
-		"  replicas: 2", "  replicas: 2\n  strategy: {canary: {steps: [{setWeight: 20}, {pause: {}}]}}").Replace(shopManifests))
+		"  replicas: 2", "  replicas: 10\n  strategy: {canary: {steps: [{setWeight: 20}, {pause: {}}]}}").Replace(shopManifests))
 	s.Apply(rolloutCRD)
 	s.Kubectl("wait", "--for=condition=Established", "crd/rollouts.argoproj.io")
 	shares := s.startFakeArgo()

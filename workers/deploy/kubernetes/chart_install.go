@@ -61,9 +61,10 @@ func (x *clusterDeployment) withHelmMetadata(r *release, o *object) *object {
 }
 
 // needsStagedUpgrade reports whether Penstock must apply a chart's objects before Helm
-// does, because Helm applies everything at once.
+// does, because Helm applies everything at once and does not know what a failed staged
+// upgrade has changed.
 func (x *clusterDeployment) needsStagedUpgrade(a releaseState) bool {
-	return a.Beside != "" || x.hasCanaryCopies() || len(x.Releases[a.Live].pendingJobs()) > 0
+	return a.Beside != "" || x.restoring || x.hasCanaryCopies() || len(x.Releases[a.Live].pendingJobs()) > 0
 }
 
 // runPreHooks runs the pre-upgrade hooks of a staged upgrade, in a revision that still

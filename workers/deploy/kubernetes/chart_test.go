@@ -277,11 +277,27 @@ func TestChart_MigrationJobRunsBeforePods(t *testing.T) {
 	s.mustDeploy(rollingInputs(v1))
 	s.mustDeploy(rollingInputs(v2))
 	pods := s.podNames("shop")
-	s.config["hookFault"] = kubetest.Crashes
+	s.config["hookFault"], s.config["greeting"] = kubetest.Crashes, "changed"
 	if e := s.mustFail(rollingInputs(v1)); e.Code != "job_failed" {
 		t.Errorf("%+v", e)
 	}
+	s.expect("setting", s.Kubectl("get", "configmap", "settings", "-o", "jsonpath={.data.greeting}"), "hello")
 	s.expect("pods", s.podNames("shop"), pods)
+}
+
+func TestChart_KeepsPasswordAcrossStop(t *testing.T) {
+	t.Parallel()
+	s := newChartEnv(t)
+	s.writeManifest("templates/hooks.yaml", "")
+	stop := map[string]any{"artifact": v1, "strategy": "rolling", "action": "stop"}
+	s.mustDeploy(rollingInputs(v1))
+	password := s.Kubectl("get", "secret", "db", "-o", "jsonpath={.data}")
+	s.mustDeploy(stop)
+	s.mustDeploy(rollingInputs(v1))
+	s.expect("password", s.Kubectl("get", "secret", "db", "-o", "jsonpath={.data}"), password)
+	s.mustDeploy(stop)
+	s.mustDeploy(removeInputs(v1))
+	s.expect("left", s.Kubectl("get", "secrets,deployments", "-o", "name"), "")
 }
 
 func TestChart_LostWorkerDoesNotRepeatHooks(t *testing.T) {

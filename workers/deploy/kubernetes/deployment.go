@@ -25,6 +25,7 @@ type clusterDeployment struct {
 	applied  map[objectID]string // the objects that this deployment has applied, as JSON
 	noted    sync.Map            // the topics that noteOnce has logged
 
+	reconciling *release  // the live release of the state that is being applied
 	restoring   bool      // the attempt has failed and is being rolled back
 	planning    bool      // nothing may be changed
 	missingCRDs []*object // the CRDs that a planned chart would install

@@ -142,8 +142,8 @@ const selectorRolloutHash = "rollouts-pod-template-hash"
 
 // keepRolloutSelector copies the selector that Argo Rollouts has added to a Service. A
 // selector is replaced as a whole, so the Service would otherwise reach all versions.
-func keepRolloutSelector(o, existing *object) {
-	if hash := stringField(existing, "spec", "selector", selectorRolloutHash); isService(o) && hash != "" && annotation(existing, "argo-rollouts.argoproj.io/managed-by-rollouts") != "" {
+func keepRolloutSelector(r *release, o, existing *object) {
+	if hash := stringField(existing, "spec", "selector", selectorRolloutHash); isService(o) && hash != "" && slices.ContainsFunc(r.allObjects(), isRollout) {
 		setField(o.Object, hash, "spec", "selector", selectorRolloutHash)
 	}
 }

@@ -126,6 +126,9 @@ func (l *trafficLayout) addCanary() error {
 		case isRollout(o) && i >= 0:
 			l.objects[i].Object["spec"], l.isSplit = o.DeepCopy().Object["spec"], true
 			setField(l.objects[i].Object, []any{map[string]any{"setWeight": int64(l.weight)}, map[string]any{"pause": map[string]any{}}}, "spec", "strategy", "canary", "steps")
+			if !hasField(o, "spec", "strategy", "canary", "trafficRouting") && l.weight > 0 && l.weight < 100 {
+				l.recordShare(rolloutPodCounts(desiredReplicas(o, l.currentReplicas), l.weight))
+			}
 		case o.GetKind() != "Deployment" || len(services) == 0:
 		case i >= 0 && trackOf(l.objects[i]) == "":
 			return &deploy.Failure{Code: "invalid_strategy", Message: fmt.Sprintf("cannot split traffic: the pods of %s were not started by Penstock, so a Service cannot distinguish them from new ones; deploy this change with the rolling strategy", keyOf(o))}
@@ -200,16 +203,30 @@ func (l *trafficLayout) addCanaryDeployment(o *object, i int, services []*object
 	}
 	setField(o.Object, max(1, part), "spec", "replicas")
 	for _, s := range direct {
-		total := max(1, part)
+		var old int64
 		for _, live := range l.liveDeployments {
 			if slices.Contains(l.servicesSelecting(live), s) {
-				total += desiredReplicas(live, l.currentReplicas)
+				old += desiredReplicas(live, l.currentReplicas)
 			}
 		}
-		if share := int(math.Round(100 * float64(max(1, part)) / float64(total))); !routed && distance(share, l.weight) > distance(l.share, l.weight) {
-			l.share = share
+		if !routed {
+			l.recordShare(max(1, part), old)
 		}
 	}
+}
+
+// recordShare notes the share of a canary whose pods get the same traffic as old ones.
+func (l *trafficLayout) recordShare(canary, old int64) {
+	if share := int(math.Round(100 * float64(canary) / float64(canary+old))); distance(share, l.weight) > distance(l.share, l.weight) {
+		l.share = share
+	}
+}
+
+// rolloutPodCounts estimates how a Rollout without traffic routing divides its pods: as
+// close to the weight as it can, with at least one of each version.
+func rolloutPodCounts(size int64, weight int) (canary, old int64) {
+	canary = max(1, int64(math.Round(float64(size)*float64(weight)/100)))
+	return canary, max(1, size-canary)
 }
 
 // replicasForWeight returns the replica count of a version that gets weight percent

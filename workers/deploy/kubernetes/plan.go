@@ -127,7 +127,7 @@ func (x *clusterDeployment) diffRelease(ctx context.Context, r *release, d *diff
 		case existing == nil:
 			changes = append(changes, d.describe(deploy.ChangeCreate, nil, o))
 		default:
-			keepRolloutSelector(o, existing)
+			keepRolloutSelector(r, o, existing)
 			result, err := x.cluster.dryRun(ctx, o, existing)
 			if err != nil {
 				return nil, wrapAPIError(keyOf(o), err)

@@ -61,6 +61,9 @@ func (x *clusterDeployment) readRelease(ctx context.Context) (*release, error) {
 // completeRelease adds the artifacts and secrets to a release, and validates it
 // against the cluster. secret may be nil.
 func (x *clusterDeployment) completeRelease(ctx context.Context, r *release, secret *object) error {
+	if err := checkDataStays(x.Releases[x.Now.Live], r); err != nil {
+		return err
+	}
 	existing, err := x.adoptExisting(ctx, r)
 	if err != nil {
 		return err
@@ -97,6 +100,22 @@ func (x *clusterDeployment) completeRelease(ctx context.Context, r *release, sec
 		if current := existing[idOf(o)]; current == nil || !isJob(o) { // an existing Job is recreated
 			if _, err := x.cluster.dryRun(ctx, x.withHelmMetadata(r, o), current); isRejection(err) {
 				return wrapAPIError(keyOf(o), err)
+			}
+		}
+	}
+	return nil
+}
+
+// checkDataStays rejects a chart that would leave its data behind in the namespace
+// "default", where an earlier Penstock put charts whose target named no namespace.
+func checkDataStays(live, next *release) error {
+	for _, old := range live.allObjects() {
+		if live.isChart() || !next.isChart() || old.GetNamespace() != "default" || old.GetKind() != "PersistentVolumeClaim" && !hasField(old, "spec", "volumeClaimTemplates") {
+			continue
+		}
+		for _, o := range next.Objects {
+			if o.GetKind() == old.GetKind() && o.GetName() == old.GetName() && indexOf(next.Objects, old) < 0 {
+				return manifestErrorf("%s would move from namespace default to %s and start without its data; set namespace: default in the target, or remove the environment first", keyOf(o), o.GetNamespace())
 			}
 		}
 	}

@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"context"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"time"
@@ -40,6 +41,8 @@ func (x *clusterDeployment) retainReason(o *object) string {
 		return "other objects may depend on it"
 	case mayHoldData(o) && !x.removalIncludes(onRemoveDeleteData):
 		return "it may hold data"
+	case o.GetKind() == "Secret" && annotation(o, annotationHelmName) != "" && (x.request.Action == deploy.ActionStop || x.Stopped != "" && x.restoring):
+		return "the chart may read it when it starts again"
 	}
 	return ""
 }
@@ -64,17 +67,19 @@ func mayHoldData(o *object) (holds bool) {
 		return o.GetKind() == "PersistentVolumeClaim" || o.GetKind() == "PersistentVolume" ||
 			o.GetKind() == "StatefulSet" && hasField(o, "spec", "volumeClaimTemplates") && stringField(o, "spec", "persistentVolumeClaimRetentionPolicy", "whenDeleted") == "Delete"
 	}
-	if podSpecs(o) == nil {
-		walkFields(o.Object["spec"], func(name string, _ any) { holds = holds || storageField.MatchString(name) })
+	spec := maps.Clone(mapField(o, "spec"))
+	if podTemplate(o) != nil && podSpecs(o) != nil { // pods only use storage
+		delete(spec, "template")
 	}
-	return holds || hasField(o, "spec", "volumeClaimTemplates") || len(o.GetFinalizers()) > 0 && o.GetDeletionTimestamp() == nil
+	walkFields(spec, func(name string, _ any) { holds = holds || storageField.MatchString(name) })
+	return holds || len(o.GetFinalizers()) > 0 && o.GetDeletionTimestamp() == nil
 }
 
 // findObsolete returns the environment's existing objects that are not part of a
 // release, which may be nil.
 func (x *clusterDeployment) findObsolete(ctx context.Context, live *release) ([]*object, error) {
 	candidates := x.Objects
-	if x.removalIncludes(onRemoveDeleteData) {
+	if x.request.Action == deploy.ActionRemove {
 		candidates = slices.Concat(candidates, x.Retained)
 	}
 	obsolete, err := x.findLeaving(ctx, candidates, slices.Concat(live.allObjects(), live.hooks()))

@@ -64,6 +64,8 @@ func (x *clusterDeployment) assessReadiness(o *object, isCanary bool) readiness 
 		return x.assessCustomResource(o)
 	case o.GetKind() == "APIService" && findCondition(mapField(o, "status"), "Available")["status"] != "True": // Helm and Flux do not wait for it either
 		return readiness{unknown: "it is not available yet"}
+	case result.Status == status.CurrentStatus && (o.GetKind() == "ReplicaSet" || o.GetKind() == "ReplicationController") && o.GetGeneration() > 1:
+		return readiness{unknown: "this kind does not replace its pods, so they may run the previous version; use a Deployment"}
 	case result.Status == status.CurrentStatus:
 		return readiness{}
 	case o.GetKind() == "PersistentVolumeClaim": // it may bind only when a pod uses it, and that pod is waited for

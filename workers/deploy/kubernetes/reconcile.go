@@ -19,6 +19,7 @@ import (
 // prunes obsolete objects.
 func (x *clusterDeployment) reconcile(ctx context.Context, a releaseState) error {
 	live := x.Releases[a.Live]
+	x.reconciling = live
 	objects, err := x.buildObjects(ctx, a, false)
 	if err != nil {
 		return err
@@ -262,7 +263,7 @@ func (x *clusterDeployment) applyFenced(ctx context.Context, o *object, annotate
 		}
 		o.SetResourceVersion("")
 		if existing != nil {
-			keepRolloutSelector(o, existing)
+			keepRolloutSelector(x.reconciling, o, existing)
 			o.SetResourceVersion(existing.GetResourceVersion())
 		}
 		if _, err = x.cluster.apply(ctx, o); !apierrors.IsConflict(err) || ctx.Err() != nil { // retry on a conflict, because the object's status may have changed
