@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -92,6 +93,32 @@ func (x *clusterDeployment) runPreHooks(ctx context.Context, a releaseState) err
 	}
 	r.Chart.PreHooksRan = true
 	return x.save(ctx)
+}
+
+// restoreHookConfig applies the ConfigMaps and Secrets that a chart creates as lasting
+// hooks, if its hooks do not run. Its pods would otherwise read those of another version.
+func (x *clusterDeployment) restoreHookConfig(ctx context.Context, a releaseState) error {
+	r := x.Releases[a.Live]
+	if !r.isChart() || !r.Ran || a.Beside != "" {
+		return nil
+	}
+	for _, o := range r.hooks() {
+		if o.GetKind() != "ConfigMap" && o.GetKind() != "Secret" || containsFold(annotationList(o, "helm.sh/hook-delete-policy"), "hook-succeeded") {
+			continue
+		}
+		existing, err := x.cluster.get(ctx, keyOf(o))
+		switch {
+		case err != nil:
+			return err
+		case existing == nil && !hasHelmEvent(o, "pre-install", "post-install"), existing != nil && !hasHelmEvent(o, "pre-upgrade", "post-upgrade"):
+		case existing == nil || !reflect.DeepEqual(configData(o), configData(existing)):
+			x.reporter.Note(fmt.Sprintf("applying the hook %s, because the application may read it", keyOf(o)))
+			if err := x.applyFenced(ctx, o, false); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // withoutHelmEvent returns copies of hooks that do not run for an event.

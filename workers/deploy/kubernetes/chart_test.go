@@ -300,6 +300,24 @@ func TestChart_KeepsPasswordAcrossStop(t *testing.T) {
 	s.expect("left", s.Kubectl("get", "secrets,deployments", "-o", "name"), "")
 }
 
+func TestChart_RestoresConfigOfHooks(t *testing.T) {
+	t.Parallel()
+	s := newChartEnv(t)
+	s.writeManifest("templates/hooks.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: early, annotations: {helm.sh/hook: 'pre-install,pre-upgrade'}}\ndata: {greeting: {{ .Values.greeting }}}\n")
+	greeting := func() string { return s.Kubectl("get", "configmap", "early", "-o", "jsonpath={.data.greeting}") }
+	s.mustDeploy(rollingInputs(v1))
+	s.config["greeting"] = "hi"
+	s.mustDeploy(rollingInputs(v2))
+	s.mustDeploy(rollbackInputs(v2, v1))
+	s.expect("after an undo", greeting(), "hello")
+	restart := s.newJob(rollingInputs(v1))
+	restart.Redeploy = events.KindRestart
+	if r := s.runJob(t.Context(), restart); r.Outcome != events.Succeeded {
+		t.Fatalf("%+v", r.Error)
+	}
+	s.expect("after a restart", greeting(), "hi")
+}
+
 func TestChart_LostWorkerDoesNotRepeatHooks(t *testing.T) {
 	t.Parallel()
 	s := newChartEnv(t)

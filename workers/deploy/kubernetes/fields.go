@@ -23,7 +23,7 @@ const (
 // managerOf returns the field manager that applies o. Objects of a Helm release share
 // Helm's, so that either can remove a field that the other one set.
 func managerOf(o *object) string {
-	if annotation(o, annotationHelmName) != "" {
+	if annotation(o, annotationHelmName) != "" || isHelmHook(o) {
 		return helmFieldManager
 	}
 	return fieldManager

@@ -25,6 +25,9 @@ func (x *clusterDeployment) reconcile(ctx context.Context, a releaseState) error
 		return err
 	}
 	x.reporter.Progress("applying the manifests")
+	if err := x.restoreHookConfig(ctx, a); err != nil {
+		return err
+	}
 	if !live.isChart() || x.needsStagedUpgrade(a) {
 		if err := x.rollOut(ctx, a, objects); err != nil {
 			return err

@@ -19,7 +19,8 @@ func podTemplate(o *object) map[string]any { return mapField(o, "spec", "templat
 // variables and labels would change, so that its pods do not restart.
 func (x *clusterDeployment) keepUnchangedPods(ctx context.Context, r *release, existing map[objectID]*object) {
 	live := x.Releases[x.Now.Live]
-	changedConfig := changedConfigNames(r.Objects, live.allObjects())
+	upgradeHooks := filterObjects(r.hooks(), func(o *object) bool { return hasHelmEvent(o, "pre-upgrade") })
+	changedConfig := changedConfigNames(slices.Concat(r.Objects, upgradeHooks), slices.Concat(live.allObjects(), live.hooks()))
 	for _, o := range r.Objects {
 		i := indexOf(live.allObjects(), o)
 		if i < 0 || podTemplate(o) == nil || podSpecs(o) == nil || isJob(o) || existing[idOf(o)] == nil || usesConfig(o, changedConfig) {
