@@ -52,6 +52,7 @@ func ShippedKinds() map[string]*TaskKind {
 				"action": "string?",                                  // "stop" or "remove" takes the artifact down
 				"weight": "int?", "step": "int?", "undo": "string?"}, // set by the engine: traffic share, canary step, and the artifact to roll back
 			Outputs: map[string]string{"url": "string", "artifact": "string", "previous": "string", "instances": "int", "durationMs": "int",
+				"warning":  "string?",                  // what the target could not verify
 				"requests": "int?", "errors": "int?"}}, // served by the new version so far
 		"run": {Runs: events.RunsOnce, Status: true,
 			Inputs:  map[string]string{"artifact": "string?", "args": "list(string)?", "command": "list(string)?", "env": "map(string)?", "service": "string?"},

@@ -152,7 +152,7 @@ func TestDemo_TwoConcurrentRunsComplete(t *testing.T) {
 			"the gate stopped a failing test",
 			"it never became healthy and was removed",
 			"the run resumed where it left off",
-			"the router's metrics triggered a rollback after",
+			"a statistical comparison with the old version rolled it back after",
 			"production is back on v6",
 			"staging is untouched and still serves v7",
 			"the late event deployed nothing",

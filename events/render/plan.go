@@ -12,7 +12,17 @@ func Plan(p events.PlanView) string {
 	if len(p.Changes)+p.Omitted == 0 {
 		return "Plan for " + p.Environment + ": no changes"
 	}
-	return fmt.Sprintf("Plan for %s: %d to delete, %d to create, %d to update", p.Environment, p.Deleted, p.Created, p.Updated)
+	text := fmt.Sprintf("Plan for %s: %d to delete, %d to create, %d to update", p.Environment, p.Deleted, p.Created, p.Updated)
+	runs := 0
+	for _, c := range p.Changes {
+		if c.Action == "run" {
+			runs++
+		}
+	}
+	if runs > 0 {
+		text += fmt.Sprintf(", %d to run", runs)
+	}
+	return text
 }
 
 // PlanObjects returns one line for each of the first n changes of a plan, followed by

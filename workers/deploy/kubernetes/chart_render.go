@@ -186,7 +186,7 @@ func (x *clusterDeployment) installCRDs(ctx context.Context, dir string, args []
 			}
 		default:
 			if result, err := x.cluster.dryRun(ctx, crd, nil); err == nil && !reflect.DeepEqual(result.Object["spec"], existing.Object["spec"]) {
-				x.noteOnce(fmt.Sprintf("warning: %s differs from the chart's, and Helm does not upgrade CRDs; apply it with kubectl if the new version needs it", keyOf(crd)))
+				x.warn("%s differs from the chart's, and Helm does not upgrade CRDs; apply it with kubectl if the new version needs it", keyOf(crd))
 			}
 		}
 	}
@@ -281,7 +281,7 @@ func (x *clusterDeployment) checkArgoAnnotations(r *release) error {
 			return manifestErrorf("%s is the Argo CD hook %s, but Helm would apply it with all other objects; add %s to it, or disable it in the chart's values", keyOf(o), hook, annotationHelmHook)
 		}
 		if annotation(o, annotationArgoWave) != "" {
-			x.noteOnce(fmt.Sprintf("warning: Helm ignores %s on %s", annotationArgoWave, keyOf(o)))
+			x.warn("Helm ignores %s on %s", annotationArgoWave, keyOf(o))
 		}
 	}
 	return nil

@@ -306,7 +306,9 @@ func TestChart_RestoresConfigOfHooks(t *testing.T) {
 	s.writeManifest("templates/hooks.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: early, annotations: {helm.sh/hook: 'pre-install,pre-upgrade'}}\ndata: {greeting: {{ .Values.greeting }}}\n")
 	greeting := func() string { return s.Kubectl("get", "configmap", "early", "-o", "jsonpath={.data.greeting}") }
 	s.mustDeploy(rollingInputs(v1))
+	s.expect("plan without changes", describePlan(s.mustPlan(rollingInputs(v1))), "")
 	s.config["greeting"] = "hi"
+	s.expect("plan", describePlan(s.mustPlan(rollingInputs(v1))), "update ConfigMap early, update ConfigMap settings, update Deployment shop")
 	s.mustDeploy(rollingInputs(v2))
 	s.mustDeploy(rollbackInputs(v2, v1))
 	s.expect("after an undo", greeting(), "hello")

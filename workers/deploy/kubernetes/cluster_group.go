@@ -143,6 +143,9 @@ func (f clusterGroup) finishAttempt(ctx context.Context, resuming bool) events.R
 		if previous == "" && was != nil {
 			previous = x.replacedArtifact(was)
 		}
+		if warning := x.warning.Load(); warning != nil {
+			result.Outputs["warning"] = *warning
+		}
 		instances += x.countPods(ctx, a.Want)
 		result.Outputs["artifact"], result.Outputs["previous"], result.Outputs["instances"] = x.request.Artifact, previous, instances
 	}

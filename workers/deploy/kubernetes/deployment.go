@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
@@ -24,6 +25,7 @@ type clusterDeployment struct {
 	helm     *helmClient
 	applied  map[objectID]string // the objects that this deployment has applied, as JSON
 	noted    sync.Map            // the topics that noteOnce has logged
+	warning  atomic.Pointer[string]
 
 	reconciling *release  // the live release of the state that is being applied
 	restoring   bool      // the attempt has failed and is being rolled back
@@ -42,6 +44,13 @@ func (x *clusterDeployment) noteOnceAbout(topic, line string) {
 	if _, noted := x.noted.LoadOrStore(topic, true); !noted {
 		x.reporter.Note(line)
 	}
+}
+
+// warn logs a warning, and keeps the first one for the task's outputs.
+func (x *clusterDeployment) warn(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	x.warning.CompareAndSwap(nil, &text)
+	x.noteOnce("warning: " + text)
 }
 
 // isRestoring reports whether the deployment goes back to an earlier version.
@@ -89,6 +98,9 @@ func (x *clusterDeployment) planAttempt(ctx context.Context) (attempt, error) {
 	if r.Step > 0 && r.Weight < 100 {
 		a.Want = releaseState{Live: now.Live, Beside: name, Weight: r.Weight}
 		l, err := x.buildLayout(ctx, a.Want)
+		for _, k := range l.singletons {
+			x.reporter.Note(k.String() + " cannot run twice, so it changes at weight 100")
+		}
 		if err == nil && !l.isSplit {
 			x.reporter.Note("no pods change, so there is no canary; other changes are applied at weight 100")
 		}

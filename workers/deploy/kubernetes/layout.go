@@ -35,6 +35,9 @@ type trafficLayout struct {
 	// currentReplicas returns the replica count of a Deployment whose manifest does not
 	// set one.
 	currentReplicas func(*object) int64
+	// findClaim returns a volume claim from the cluster, or nil.
+	findClaim  func(objectKey) *object
+	singletons []objectKey // the changed Deployments that cannot have a copy
 }
 
 // buildObjects returns all objects of a release state except Jobs. If pinToLive is
@@ -50,6 +53,10 @@ func (x *clusterDeployment) buildObjects(ctx context.Context, a releaseState, pi
 
 func (x *clusterDeployment) buildLayout(ctx context.Context, a releaseState) (*trafficLayout, error) {
 	l := &trafficLayout{next: x.Releases[a.Beside], weight: a.Weight, share: a.Weight, previewHeader: x.Preview, currentReplicas: x.replicaLookup(ctx)}
+	l.findClaim = func(k objectKey) *object {
+		claim, _ := x.cluster.get(ctx, k) // a claim that cannot be read counts as exclusive
+		return claim
+	}
 	live := x.Releases[a.Live]
 	for _, o := range live.allObjects() {
 		if isJob(o) {
@@ -130,6 +137,8 @@ func (l *trafficLayout) addCanary() error {
 				l.recordShare(rolloutPodCounts(desiredReplicas(o, l.currentReplicas), l.weight))
 			}
 		case o.GetKind() != "Deployment" || len(services) == 0:
+		case l.isSingleton(o):
+			l.singletons = append(l.singletons, keyOf(o))
 		case i >= 0 && trackOf(l.objects[i]) == "":
 			return &deploy.Failure{Code: "invalid_strategy", Message: fmt.Sprintf("cannot split traffic: the pods of %s were not started by Penstock, so a Service cannot distinguish them from new ones; deploy this change with the rolling strategy", keyOf(o))}
 		default:
@@ -137,10 +146,35 @@ func (l *trafficLayout) addCanary() error {
 			l.addCanaryDeployment(o.DeepCopy(), i, services)
 		}
 	}
+	if len(l.singletons) > 0 && !l.isSplit {
+		return &deploy.Failure{Code: "invalid_strategy", Message: fmt.Sprintf("cannot split traffic: %s has the Recreate strategy or a volume for one writer, so two versions of it must not run together; use the rolling strategy", l.singletons[0])}
+	}
 	if changed && !l.isSplit {
 		return &deploy.Failure{Code: "invalid_strategy", Message: "cannot split traffic: the manifests have no Deployment with the image and a Service that selects its pods; use the rolling strategy"}
 	}
 	return nil
+}
+
+// isSingleton reports whether a Deployment's old and new pods must not run together.
+func (l *trafficLayout) isSingleton(o *object) bool {
+	volumes, _ := mapField(o, "spec", "template", "spec")["volumes"].([]any)
+	return stringField(o, "spec", "strategy", "type") == strategyRecreate || slices.ContainsFunc(volumes, func(v any) bool {
+		volume, _ := v.(map[string]any)
+		source, _ := volume["persistentVolumeClaim"].(map[string]any)
+		name, _ := source["claimName"].(string)
+		if name == "" || source["readOnly"] == true {
+			return false
+		}
+		k := objectKey{"v1", "PersistentVolumeClaim", o.GetNamespace(), name}
+		claim := k.newObject()
+		if i := indexOf(l.next.Objects, claim); i >= 0 {
+			claim = l.next.Objects[i]
+		} else if claim = l.findClaim(k); claim == nil {
+			return true
+		}
+		modes, _, _ := unstructured.NestedStringSlice(claim.Object, "spec", "accessModes")
+		return !slices.Contains(modes, "ReadWriteMany") && !slices.Contains(modes, "ReadOnlyMany")
+	})
 }
 
 // checkShare rejects a canary whose real share of the traffic is far from its weight:

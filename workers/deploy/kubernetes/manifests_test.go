@@ -216,6 +216,33 @@ func TestStatefulSet_RecoversFromFailedVersion(t *testing.T) {
 	s.expect("pods", s.Kubectl("get", "pods", "-o", "jsonpath={.items[*].spec.containers[0].image}"), v1+" "+v1)
 }
 
+func TestBlueGreen_RejectsSingleWriter(t *testing.T) {
+	t.Parallel()
+	s := newTestEnv(t, shopManifests)
+	s.mustDeploy(rollingInputs(v1))
+	for _, manifests := range []string{
+		strings.Replace(shopManifests, "  replicas: 2", "  strategy: {type: Recreate}", 1),
+		strings.Replace(shopManifests, "      containers:", "      volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]\n      containers:", 1) +
+			"---\n{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}",
+	} {
+		s.writeManifest("shop.yaml", manifests)
+		if e := s.mustFail(map[string]any{"artifact": v2, "strategy": "blue-green"}); e.Code != "invalid_strategy" || !strings.Contains(e.Message, "must not run together") {
+			t.Errorf("%+v", e)
+		}
+	}
+}
+
+func TestStatefulSet_WarnsOfPodsThatAreNotReplaced(t *testing.T) {
+	t.Parallel()
+	s := newTestEnv(t, strings.NewReplacer("kind: Deployment", "kind: StatefulSet", "  replicas: 2", "  replicas: 2\n  updateStrategy: {type: OnDelete}").Replace(shopManifests))
+	if r := s.mustDeploy(rollingInputs(v1)); r.Outputs["warning"] != nil {
+		t.Errorf("%v", r.Outputs)
+	}
+	if r := s.mustDeploy(rollingInputs(v2)); !strings.Contains(fmt.Sprint(r.Outputs["warning"]), "2 of its pods still run the previous version") {
+		t.Errorf("%v", r.Outputs)
+	}
+}
+
 func TestReadiness_CustomResources(t *testing.T) {
 	t.Parallel()
 	s := newTestEnv(t, strings.Replace(shopManifests, "{matchLabels: {app: shop}}", "{matchExpressions: [{key: app, operator: In, values: [shop]}]}", 1))

@@ -142,7 +142,13 @@ func (x *clusterDeployment) diffRelease(ctx context.Context, r *release, d *diff
 		events = []string{"pre-install", "post-install"}
 	}
 	for _, o := range filterObjects(r.hooks(), func(o *object) bool { return hasHelmEvent(o, events...) }) {
-		changes = append(changes, d.describe(deploy.ChangeRun, nil, o))
+		c, err := x.diffHook(ctx, o, d)
+		if err != nil {
+			return nil, err
+		}
+		if c.Diff != "" {
+			changes = append(changes, c)
+		}
 	}
 	leaving, err := x.findAllLeaving(ctx, r)
 	for _, o := range leaving {
@@ -153,6 +159,23 @@ func (x *clusterDeployment) diffRelease(ctx context.Context, r *release, d *diff
 		changes = append(changes, c)
 	}
 	return changes, err
+}
+
+// diffHook describes a hook that Helm will create. One without pods replaces the object
+// of its last run, so that is an update.
+func (x *clusterDeployment) diffHook(ctx context.Context, o *object, d *differ) (plannedChange, error) {
+	if podSpecs(o) != nil {
+		return d.describe(deploy.ChangeRun, nil, o), nil
+	}
+	existing, err := x.cluster.getIfServed(ctx, keyOf(o))
+	if err != nil || existing == nil {
+		return d.describe(deploy.ChangeCreate, nil, o), err
+	}
+	result, err := x.cluster.dryRun(ctx, o, existing)
+	if err != nil { // Helm recreates the object, so its immutable fields may change
+		result = o
+	}
+	return d.describe(deploy.ChangeUpdate, existing, result), nil
 }
 
 // findAllLeaving returns the objects that Penstock or Helm would delete for a release,

@@ -49,8 +49,8 @@ func (x *clusterDeployment) assessReadiness(o *object, isCanary bool) readiness 
 		return readiness{pending: argoPendingReason(o, isCanary)}
 	case idOf(o).group == "apps" && kind != "ReplicaSet":
 		r := readiness{pending: pendingReason(o)}
-		if stringField(o, "spec", "updateStrategy", "type") == "OnDelete" || intField(o, "spec", "updateStrategy", "rollingUpdate", "partition") > 0 {
-			r.unknown = "its update strategy does not replace all pods, so they may run the previous version"
+		if n := countOutdatedPods(o); n > 0 && r.pending == "" {
+			r.unknown = fmt.Sprintf("%d of its pods still run the previous version, because its update strategy does not replace them", n)
 		}
 		return r
 	case kind == "Pod" && stringField(o, "status", "phase") == "Failed": // kstatus counts it as current
@@ -131,6 +131,19 @@ func pendingReason(o *object) string {
 		return fmt.Sprintf("%d of %d pods are available", ready, want)
 	}
 	return ""
+}
+
+// countOutdatedPods returns how many pods of a StatefulSet or DaemonSet are not updated.
+func countOutdatedPods(o *object) int64 {
+	want, _ := replicaCounts(o)
+	switch {
+	case isCustomResource(o):
+	case o.GetKind() == "StatefulSet":
+		return max(0, want-intField(o, "status", "updatedReplicas"))
+	case o.GetKind() == "DaemonSet":
+		return max(0, want-intField(o, "status", "updatedNumberScheduled"))
+	}
+	return 0
 }
 
 // replicaCounts returns a workload's desired and available pod counts.
@@ -229,7 +242,7 @@ func assessRoute(o *object) (r readiness) {
 }
 
 func (x *clusterDeployment) noteUnknownReadiness(o *object, reason string) {
-	x.noteOnce(fmt.Sprintf("warning: the readiness of %s is unknown: %s", keyOf(o), reason))
+	x.warn("the readiness of %s is unknown: %s", keyOf(o), reason)
 }
 
 // waitForEstablished waits until the cluster serves the kind of a CRD.

@@ -59,6 +59,10 @@ func (m *recordStore) addLiveStatus(ctx context.Context, all *events.TargetInfo)
 		}
 		all.Changed = cmp.Or(all.Changed, describeDrift(existing))
 		want, ready := replicaCounts(existing)
+		if outdated := countOutdatedPods(existing); outdated > 0 {
+			ready = min(ready, want-outdated)
+			all.Changed = cmp.Or(all.Changed, fmt.Sprintf("%d of %d pods of %s run an earlier version", outdated, want, keyOf(o)))
+		}
 		all.Instances += int(want)
 		all.Healthy += int(min(want, ready))
 	}
