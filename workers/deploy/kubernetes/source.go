@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
@@ -205,11 +207,11 @@ func (s *manifestSource) renderManifests(ctx context.Context, path string) (map[
 		}
 		return map[string][]byte{"kustomize build " + s.displayPath(): out.Bytes()}, err
 	}
-	return readManifestDir(path)
+	return s.readManifestDir(path)
 }
 
 // readManifestDir reads the files in a directory that kubectl apply would read.
-func readManifestDir(path string) (map[string][]byte, error) {
+func (s *manifestSource) readManifestDir(path string) (map[string][]byte, error) {
 	root, err := os.OpenRoot(path) // keeps symlinks from escaping the directory
 	if err != nil {
 		return nil, err
@@ -218,8 +220,14 @@ func readManifestDir(path string) (map[string][]byte, error) {
 	files, err := fs.ReadDir(root.FS(), ".")
 	text := map[string][]byte{}
 	for _, f := range files {
-		if !f.IsDir() && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(f.Name())) && err == nil {
+		switch extensions := []string{".yaml", ".yml", ".json"}; {
+		case err != nil, strings.HasPrefix(f.Name(), ".") && f.IsDir():
+		case f.IsDir():
+			s.reporter.Note(fmt.Sprintf("skipping the directory %s; use a Kustomization to include subdirectories", f.Name()))
+		case slices.Contains(extensions, filepath.Ext(f.Name())):
 			text[f.Name()], err = root.ReadFile(f.Name())
+		case containsFold(extensions, filepath.Ext(f.Name())):
+			s.reporter.Note(fmt.Sprintf("skipping %s because its extension is not lowercase", f.Name()))
 		}
 	}
 	return text, err
@@ -242,6 +250,13 @@ func (s *manifestSource) runTool(ctx context.Context, out io.Writer, args ...str
 
 // decodeObjects parses the documents of a YAML or JSON file.
 func decodeObjects(text []byte) ([]*object, error) {
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), text) // in UTF-16, only the first document would be read
+	if err != nil {
+		return nil, err
+	}
+	if bytes.IndexByte(text, 0) >= 0 {
+		return nil, errors.New("the file is not UTF-8 text; save it as UTF-8")
+	}
 	var objects []*object
 	for d := yaml.NewYAMLOrJSONDecoder(bytes.NewReader(text), 4096); ; {
 		var raw runtime.RawExtension
