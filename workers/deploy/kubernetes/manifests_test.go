@@ -165,6 +165,37 @@ func TestDeploy_LeavesUnchangedWorkloadsAlone(t *testing.T) {
 	}
 }
 
+func TestRestart_ReplacesPodsOnce(t *testing.T) {
+	t.Parallel()
+	s := newTestEnv(t, shopManifests+application("redis", "redis:7"))
+	s.mustDeploy(rollingInputs(v1))
+	shop, redis := s.podNames("shop"), s.podNames("redis")
+	restart := s.newJob(rollingInputs(v1))
+	restart.Redeploy = events.KindRestart
+	if r := s.runJob(t.Context(), restart); r.Outcome != events.Succeeded || s.podNames("shop") == shop {
+		t.Errorf("the pods were not restarted: %+v", r.Error)
+	}
+	template := func() string { return s.Kubectl("get", "deployment", "shop", "-o", "jsonpath={.spec.template}") }
+	restarted := template()
+	s.mustDeploy(rollingInputs(v1))
+	s.expect("pod template", template(), restarted)
+	s.expect("redis pods", s.podNames("redis"), redis)
+}
+
+func TestDeploy_RemovesStringDataAndKeepsCABundle(t *testing.T) {
+	t.Parallel()
+	s := newTestEnv(t, shopManifests)
+	more := "{apiVersion: v1, kind: Secret, metadata: {name: keys}, stringData: {a: x%s}}\n---\n{apiVersion: admissionregistration.k8s.io/v1, kind: MutatingWebhookConfiguration, metadata: {name: " + s.Namespace +
+		"}, webhooks: [{name: inject.acme.example, sideEffects: None, admissionReviewVersions: [v1], clientConfig: {caBundle: '', service: {name: none, namespace: none}}}]}" // without rules, it is never called
+	s.writeManifest("more.yaml", "---\n"+fmt.Sprintf(more, ", revoked: x"))
+	s.mustDeploy(rollingInputs(v1))
+	s.Kubectl("patch", "mutatingwebhookconfiguration", s.Namespace, "-p", `{"webhooks": [{"name": "inject.acme.example", "clientConfig": {"caBundle": "eA=="}}]}`)
+	s.writeManifest("more.yaml", "---\n"+fmt.Sprintf(more, ""))
+	s.mustDeploy(rollingInputs(v1))
+	s.expect("keys", s.Kubectl("get", "secret", "keys", "-o", "jsonpath={.data}"), `{"a":"eA=="}`)
+	s.expect("bundle", s.Kubectl("get", "mutatingwebhookconfiguration", s.Namespace, "-o", "jsonpath={.webhooks[0].clientConfig.caBundle}"), "eA==")
+}
+
 func TestDeploy_SeveralImages(t *testing.T) {
 	t.Parallel()
 	s := newTestEnv(t, shopManifests+application("cart", "registry.acme.example/cart:old"))

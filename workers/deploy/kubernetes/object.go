@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -178,6 +179,23 @@ func findCondition(status map[string]any, name string) map[string]any {
 		}
 	}
 	return map[string]any{}
+}
+
+// normalize rewrites the fields of a manifest that server-side apply would mishandle.
+func normalize(o *object) {
+	isText := func(value any) bool { _, ok := value.(string); return ok || value == nil }
+	if text := mapField(o, "stringData"); o.GetKind() == "Secret" && text != nil && !slices.ContainsFunc(slices.Collect(maps.Values(text)), func(v any) bool { return !isText(v) }) {
+		o.Object["data"] = configData(o) // no manager would own the keys that stringData creates, so they could never be removed
+		delete(o.Object, "stringData")
+	}
+	if isCustomResource(o) || o.GetKind() == "ConfigMap" || o.GetKind() == "Secret" {
+		return
+	}
+	walkFields(o.Object, func(name string, value any) { // a controller fills it in
+		if config, _ := value.(map[string]any); (name == "clientConfig" || name == "spec") && (config["caBundle"] == "" || config["caBundle"] == nil) {
+			delete(config, "caBundle")
+		}
+	})
 }
 
 // stripServerFields returns a copy of an object without the fields that the API

@@ -91,6 +91,7 @@ func (r *release) migrate() {
 	}
 	r.Artifacts = []deployedArtifact{{Ref: r.Artifact}}
 	for _, o := range r.Objects {
+		normalize(o)
 		if o.GetKind() == "Deployment" && r.isArtifactWorkload(o) {
 			setTrack(o, trackLive)
 		}

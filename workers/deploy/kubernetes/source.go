@@ -262,6 +262,9 @@ func decodeObjects(text []byte) ([]*object, error) {
 		var raw runtime.RawExtension
 		err := d.Decode(&raw)
 		if errors.Is(err, io.EOF) {
+			for _, o := range objects {
+				normalize(o)
+			}
 			return objects, nil
 		}
 		if err != nil {

@@ -86,25 +86,13 @@ func (x *clusterDeployment) selectHooks(objects []*object) (selected []*object, 
 		switch {
 		case slices.Contains(annotationList(o, annotationArgoHook), "Skip"):
 			x.reporter.Note(fmt.Sprintf("skipping %s: it has %s: Skip", keyOf(o), annotationArgoHook))
-		case annotation(o, annotationArgoHook) == "" && isHelmHook(o) && !x.runsHelmHook(o):
+		case annotation(o, annotationArgoHook) == "" && isHelmHook(o) && !hasHelmEvent(o, "pre-install", "post-install", "pre-upgrade", "post-upgrade"):
 			x.reporter.Note(fmt.Sprintf("skipping %s: it is a %s hook", keyOf(o), annotation(o, annotationHelmHook)))
 		default:
 			selected = append(selected, o)
 		}
 	}
 	return selected, nil
-}
-
-// runsHelmHook reports whether a Helm hook in plain manifests is part of this
-// deployment. Hooks without pods always are, because the application may read them.
-func (x *clusterDeployment) runsHelmHook(o *object) bool {
-	switch {
-	case podSpecs(o) == nil:
-		return hasHelmEvent(o, "pre-install", "post-install", "pre-upgrade", "post-upgrade")
-	case x.Now.Live == "":
-		return hasHelmEvent(o, "pre-install", "post-install")
-	}
-	return hasHelmEvent(o, "pre-upgrade", "post-upgrade")
 }
 
 // validateHook rejects an object whose name, hook or wave is not supported.

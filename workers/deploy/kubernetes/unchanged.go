@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
 func podTemplate(o *object) map[string]any { return mapField(o, "spec", "template") }
@@ -26,8 +27,12 @@ func (x *clusterDeployment) keepUnchangedPods(ctx context.Context, r *release, e
 		if i < 0 || podTemplate(o) == nil || podSpecs(o) == nil || isJob(o) || existing[idOf(o)] == nil || usesConfig(o, changedConfig) {
 			continue
 		}
+		if x.request.Redeploy == events.KindRestart && x.runsListedArtifact(r, o) {
+			setField(o.Object, x.request.Run, "spec", "template", "metadata", "annotations", annotationRestart)
+			continue
+		}
 		was, ignored := live.Objects[i], []string{variableArtifact}
-		if !hasVariable(was, variableEnvironment) && x.request.Redeploy != events.KindRestart { // the pods were adopted as they are
+		if !hasVariable(was, variableEnvironment) { // the pods were adopted as they are
 			ignored = append(ignored, variableEnvironment)
 			if r.isChart() && (x.Now.Live == preexistingRelease || maps.Equal(r.configVariables(), live.configVariables())) {
 				ignored = append(ignored, variableConfigPrefix) // the chart already gets the config as values
@@ -42,6 +47,15 @@ func (x *clusterDeployment) keepUnchangedPods(ctx context.Context, r *release, e
 			}
 		}
 	}
+}
+
+// annotationRestart, on a pod template, names the run that last restarted its pods.
+const annotationRestart = "penstock.restart"
+
+// runsListedArtifact reports whether a workload runs an artifact that the request sets.
+func (x *clusterDeployment) runsListedArtifact(r *release, o *object) bool {
+	listed := &release{Artifact: r.Artifact, Artifacts: slices.DeleteFunc(slices.Clone(r.Artifacts), func(a deployedArtifact) bool { return !driver.Listed(x.request).Has(a.Ref) })}
+	return listed.isArtifactWorkload(o)
 }
 
 // configVariables returns the variables that carry the environment's config.
@@ -65,11 +79,15 @@ func hasVariable(o *object, name string) bool {
 	return false
 }
 
-// withoutInjected returns a copy of a workload without the track label and the
-// variables that have one of the prefixes.
+// withoutInjected returns a copy of a workload without the track label, the restart
+// annotation and the variables that have one of the prefixes.
 func withoutInjected(o *object, prefixes []string) *object {
 	o = o.DeepCopy()
 	unstructured.RemoveNestedField(o.Object, "spec", "template", "metadata", "labels", labelTrack)
+	annotations := mapField(o, "spec", "template", "metadata", "annotations")
+	if delete(annotations, annotationRestart); len(annotations) == 0 {
+		unstructured.RemoveNestedField(o.Object, "spec", "template", "metadata", "annotations")
+	}
 	for _, pod := range podSpecs(o) {
 		for _, c := range podContainers(pod) {
 			env, _ := c["env"].([]any)
