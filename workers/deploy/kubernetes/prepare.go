@@ -79,6 +79,11 @@ func (x *clusterDeployment) completeRelease(ctx context.Context, r *release, sec
 	if r.Artifacts, err = x.source.injectArtifacts(slices.Concat(r.Objects, r.hooks()), listed, kept); err != nil {
 		return err
 	}
+	for _, a := range kept {
+		if x.Stopped != "" && r.hasArtifact(a.Ref) {
+			x.warn("%s also starts again, because it is in the same manifests", events.ShortArtifact(a.Ref))
+		}
+	}
 	if r.Artifact, r.Run = x.request.Artifact, x.request.Run; !r.hasArtifact(r.Artifact) && len(r.Artifacts) > 0 {
 		r.Artifact = r.Artifacts[0].Ref
 	}

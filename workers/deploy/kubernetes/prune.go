@@ -160,6 +160,9 @@ func (x *clusterDeployment) deleteObjects(ctx context.Context, objects []*object
 		}
 		delete(x.applied, k.id())
 		x.reporter.Note("removed " + k.String())
+		if hasField(o, "spec", "volumeClaimTemplates") && !mayHoldData(o) {
+			x.reporter.Note(fmt.Sprintf("the volume claims of %s were not deleted", k))
+		}
 		gone = append(gone, k)
 	}
 	ending, cancel := context.WithTimeout(ctx, deletionTimeout)
