@@ -98,8 +98,9 @@ func TestCanary_RollsBackBadVersionAndReportsImpact(t *testing.T) {
 		}()
 	}
 	reached := regexp.MustCompile(`[1-9]\d* of \d+ requests to the new version failed|served \d+ requests, of which [1-9]\d* failed`)
-	for mode, why := range map[string]string{"flaky": "metric errors", "mortal": "exit status 7"} {
-		if out := release(mode); !strings.Contains(out, why) || !reached.MatchString(out) {
+	// A sample may see the requests that an exit cuts off before the exit is reported.
+	for mode, why := range map[string]string{"flaky": "metric errors", "mortal": "exit status 7|metric errors"} {
+		if out := release(mode); !regexp.MustCompile(why).MatchString(out) || !reached.MatchString(out) {
 			t.Errorf("a %s version:\n%s", mode, out)
 		}
 	}

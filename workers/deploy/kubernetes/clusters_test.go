@@ -89,18 +89,21 @@ func TestGuard_ReportsDrift(t *testing.T) {
 		}
 		return events.TargetInfo{}
 	}
-	want := events.TargetInfo{Environment: "production", Run: "run-1", Artifact: v1, Instances: 2, Healthy: 2}
+	named := func(image string) string {
+		return events.JoinArtifacts(map[string]string{"registry.acme.example/shop": image})
+	}
+	want := events.TargetInfo{Environment: "production", Run: "run-1", Artifact: v1, Artifacts: named(v1), Instances: 2, Healthy: 2}
 	if got := sees(); got != want {
 		t.Errorf("%+v", got)
 	}
 	s.Kubectl("set", "image", "deployment/shop", "shop="+v2)
 	s.Kubectl("rollout", "status", "deployment/shop")
-	want.Artifact, want.Changed = v2, "Deployment shop was changed with kubectl-set"
+	want.Artifact, want.Artifacts, want.Changed = v2, named(v2), "Deployment shop was changed with kubectl-set"
 	if got := sees(); got != want {
 		t.Errorf("after somebody set another image: %+v", got)
 	}
 	s.Kubectl("delete", "deployment", "shop")
-	want.Artifact, want.Changed, want.Instances, want.Healthy = v1, "", 0, 0
+	want.Artifact, want.Artifacts, want.Changed, want.Instances, want.Healthy = v1, named(v1), "", 0, 0
 	if got := sees(); got != want {
 		t.Errorf("after somebody removed it: %+v", got)
 	}

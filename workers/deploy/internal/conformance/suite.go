@@ -357,7 +357,7 @@ func canaryRestored(t *testing.T, s *testEnv) {
 func unhealthyVersion(t *testing.T, s *testEnv) {
 	s.site.Target["healthTimeout"] = "1s"
 	bad := s.site.Artifact("v2", "sick")
-	if r := s.do(t.Context(), step(bad, 1, 10)); r.Outcome != events.Failed || r.Facts[deploy.FactUndone] != true {
+	if r := s.do(t.Context(), step(bad, 1, 25)); r.Outcome != events.Failed || r.Facts[deploy.FactUndone] != true {
 		t.Errorf("the first deployment: %+v", r)
 	} else {
 		s.want("the first deployment served", r.Facts[events.FactServed], nil)
