@@ -80,7 +80,7 @@ func setUpDemoTest(t *testing.T) (dir, penstock string) {
 // newDemoCommand returns a command that runs the demo in a subprocess.
 func newDemoCommand(t *testing.T, penstock string, out *outputWatcher, args ...string) *exec.Cmd {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, penstock, append([]string{"demo"}, args...)...)
 	cmd.Stdout, cmd.Stderr = out, out

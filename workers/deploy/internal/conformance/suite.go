@@ -367,7 +367,7 @@ func unhealthyVersion(t *testing.T, s *testEnv) {
 	v1 := s.site.Artifact("v1", "ok")
 	s.mustDo(deployment(v1, "rolling"))
 	s.site.Target["healthTimeout"] = "1s"
-	for _, with := range []map[string]any{deployment(bad, "rolling"), deployment(bad, "blue-green"), deployment(bad, "recreate"), step(bad, 1, 10)} {
+	for _, with := range []map[string]any{deployment(bad, "rolling"), deployment(bad, "blue-green"), deployment(bad, "recreate"), step(bad, 1, 25)} {
 		r := s.do(t.Context(), with)
 		if r.Outcome != events.Failed || r.Facts[deploy.FactUndone] != true || !strings.Contains(r.Error.Message, "database is down") {
 			t.Errorf("%v: %s %+v", with, r.Outcome, r.Error)
