@@ -111,7 +111,10 @@ func (x *clusterDeployment) planAttempt(ctx context.Context) (attempt, error) {
 	}
 	a.Want = releaseState{Live: name}
 	a.Shift = r.Strategy == "canary" || !slices.ContainsFunc(live.Objects, isRollout)
-	if _, err := x.buildLayout(ctx, a.steps()[0]); err != nil && r.Redeploy != "" { // a rollback must work, and its user cannot choose the strategy
+	if r.Redeploy == "" {
+		return a, nil
+	}
+	if _, err := x.buildLayout(ctx, a.steps()[0]); err != nil { // a rollback must work, and its user cannot choose the strategy
 		x.reporter.Note("updating in place because the workloads cannot be copied")
 		a.Shift = false
 	}

@@ -151,9 +151,12 @@ func isScaleDown(o, existing *object) bool {
 
 // hasCanaryCopies reports whether objects of a canary may exist.
 func (x *clusterDeployment) hasCanaryCopies() bool {
-	return slices.ContainsFunc(x.Objects, func(k objectKey) bool {
-		return k.Kind == "Deployment" && strings.HasSuffix(k.Name, nextSuffix) && !x.isInManifests(k)
-	})
+	return slices.ContainsFunc(x.Objects, x.isCanaryCopy)
+}
+
+// isCanaryCopy reports whether k is the copy of a Deployment that runs a canary.
+func (x *clusterDeployment) isCanaryCopy(k objectKey) bool {
+	return k.Kind == "Deployment" && strings.HasSuffix(k.Name, nextSuffix) && !x.isInManifests(k)
 }
 
 // isInManifests reports whether any stored release has an object.
@@ -169,7 +172,7 @@ func (x *clusterDeployment) isInManifests(k objectKey) bool {
 // isolateCanary keeps traffic away from new canary pods until they are healthy.
 func (x *clusterDeployment) isolateCanary(ctx context.Context, a releaseState) error {
 	for _, k := range x.Objects {
-		if strings.HasSuffix(k.Name, nextSuffix) && k.Kind == "Deployment" && !x.isInManifests(k) {
+		if x.isCanaryCopy(k) {
 			if there, err := x.cluster.get(ctx, k); there != nil || err != nil { // an existing canary may already receive traffic
 				return err
 			}
