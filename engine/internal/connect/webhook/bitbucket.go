@@ -33,6 +33,7 @@ func bitbucketParser(event string) parseFunc {
 func cloudEvent(p forgeapi.Payload) Event {
 	page := p.Text("repository.links.html.href")
 	e := Event{Page: page, Custom: Custom{Repository: p.Text("repository.full_name"), User: cmp.Or(p.Text("actor.nickname"), p.Text("actor.display_name"))}}
+	e.RepositoryID, e.DefaultBranch = p.Text("repository.uuid"), p.Text("repository.mainbranch.name")
 	if page != "" {
 		e.URL = page + ".git"
 	}
@@ -78,7 +79,7 @@ func cloudRefEvents(e Event, change forgeapi.Payload) []Event {
 // cloudChanges maps Bitbucket Cloud pull request events to event types.
 var cloudChanges = map[string]string{"pullrequest:created": ChangeCreated, "pullrequest:updated": ChangeUpdated, "pullrequest:fulfilled": ChangeMerged,
 	"pullrequest:rejected": ChangeAbandoned, "pullrequest:approved": ChangeReviewed, "pullrequest:unapproved": ChangeReviewed,
-	"pullrequest:changes_request_created": ChangeReviewed, "pullrequest:comment_created": CommentCreated}
+	"pullrequest:changes_request_created": ChangeReviewed, "pullrequest:changes_request_removed": ChangeReviewed, "pullrequest:comment_created": CommentCreated}
 
 func parseCloudPullRequest(p forgeapi.Payload, event string) []Event {
 	e, c := cloudEvent(p), p.In("pullrequest")
@@ -88,7 +89,7 @@ func parseCloudPullRequest(p forgeapi.Payload, event string) []Event {
 	e.Type, e.Number, e.Title, e.Link, e.At = cloudChanges[event], c.Int("id"), c.Text("title"), c.Text("links.html.href"), parseTime(c.Text("updated_on"))
 	e.Subject = strconv.FormatInt(e.Number, 10)
 	e.Branch, e.From, e.Commit = c.Text("destination.branch.name"), c.Text("source.branch.name"), c.Text("source.commit.hash")
-	e.Fork = new(c.Text("source.repository.full_name") != e.Repository)
+	e.Fork = isFork(c.Text("source.repository.full_name"), e.Repository)
 	e.missing.change = e.Number
 	switch what := strings.TrimPrefix(event, "pullrequest:"); what {
 	case "comment_created":
@@ -98,6 +99,8 @@ func parseCloudPullRequest(p forgeapi.Payload, event string) []Event {
 		e.Commit = c.Text("merge_commit.hash")
 	case "changes_request_created":
 		e.Verdict = verdicts["changes_requested"]
+	case "changes_request_removed":
+		e.Verdict = "withdrawn"
 	case "approved", "unapproved": // "rejected" closes a pull request and is not a review
 		e.Verdict = verdicts[what]
 	}
@@ -122,7 +125,8 @@ func parseCloudStatus(p forgeapi.Payload, _ string) []Event {
 		return nil
 	}
 	e := cloudEvent(p)
-	e.Commit, e.Branch = path.Base(s.Text("links.commit.href")), s.Text("refname")
+	// The status of a pull request has its source branch as refname, even for a fork.
+	e.Commit, e.From, e.missing.runBranch = path.Base(s.Text("links.commit.href")), s.Text("refname"), s.Text("refname")
 	e.Type, e.ID = cloudRuns[state], fmt.Sprintf("status/%s/%s/%s", e.Commit, key, state)
 	e.run = &ciRun{Name: cmp.Or(s.Text("name"), key), URI: s.Text("url"), Outcome: cloudOutcomes[state]}
 	e.Subject, e.Title, e.Link, e.At = key, s.Text("name"), s.Text("url"), parseTime(s.Text("updated_on"))
@@ -132,6 +136,7 @@ func parseCloudStatus(p forgeapi.Payload, _ string) []Event {
 // centerEvent returns the fields common to all Bitbucket Data Center events.
 func centerEvent(p, repository forgeapi.Payload) Event {
 	e := Event{At: parseTime(p.Text("date")), Custom: Custom{Repository: centerName(repository), User: p.Text("actor.name")}, Page: centerPage(repository)}
+	e.RepositoryID = numericID(repository.Int("id"))
 	for _, l := range repository.List("links.clone") {
 		if strings.HasPrefix(l.Text("name"), "http") {
 			e.URL = l.Text("href")
@@ -184,7 +189,9 @@ func parseDataCenterPullRequest(p forgeapi.Payload, event string) []Event {
 	e.Type, e.Number, e.Title, e.Link = centerChanges[event], c.Int("id"), c.Text("title"), centerPage(c)
 	e.Subject = strconv.FormatInt(e.Number, 10)
 	e.Branch, e.From, e.Commit = c.Text("toRef.displayId"), c.Text("fromRef.displayId"), c.Text("fromRef.latestCommit")
-	e.Fork = new(centerName(c.In("fromRef.repository")) != e.Repository)
+	if source := c.In("fromRef.repository"); source != nil {
+		e.Fork = isFork(centerName(source), e.Repository)
+	}
 	e.missing.change = e.Number
 	switch what := strings.TrimPrefix(event, "pr:"); what {
 	case "comment:added":

@@ -25,7 +25,7 @@ func (s *Site) Complete(ctx context.Context, d *Delivery) error {
 	var errs []error
 	for i := range d.Events {
 		e := &d.Events[i]
-		for _, ask := range []func(context.Context, *Event) error{s.findCommit, s.findHead, s.findPaths} {
+		for _, ask := range []func(context.Context, *Event) error{s.findCommit, s.findHead, s.findPaths, s.findDefaultBranch, s.confirmRunBranch} {
 			if err := ask(ctx, e); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", e.Repository, err))
 			}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -53,10 +54,14 @@ type Custom struct {
 	Paths      []string `json:"paths,omitzero"`  // changed files; nil unless all are known
 	Number     int64    `json:"number,omitzero"` // number of the merge request or issue
 	From       string   `json:"from,omitempty"`  // source branch of a change
-	Fork       *bool    `json:"fork,omitempty"`  // whether the source branch is in another repository
+	Fork       *bool    `json:"fork,omitempty"`  // whether the commit comes from another repository; nil if unknown
 	Text       string   `json:"text,omitempty"`  // text of a comment
 	Verdict    string   `json:"verdict,omitempty"`
 	Prerelease *bool    `json:"prerelease,omitempty"`
+
+	RepositoryID  string `json:"repositoryId,omitempty"` // the provider's ID, which survives a rename
+	DefaultBranch string `json:"defaultBranch,omitempty"`
+	Cause         string `json:"cause,omitempty"` // what started a CI run
 }
 
 // Event is a provider-independent event from a Git provider.
@@ -80,6 +85,9 @@ type missing struct {
 	head     int64  // merge request whose head commit and branches must be fetched
 	change   int64  // merge request whose changed files must be fetched
 	files    int    // number of files that the merge request changes, if known
+
+	defaultBranch bool   // the repository's default branch must be fetched
+	runBranch     string // branch that a CI run claims, which must contain its commit
 }
 
 // ciRun is the CDEvents subject content of a CI pipeline run.
@@ -179,6 +187,7 @@ func refEvents(e Event, before, after string) []Event {
 	if before == after { // only a webhook test reports a ref that did not move
 		return nil
 	}
+	e.Fork = new(false) // the ref is in this repository
 	pushed := e
 	pushed.Type, e.Paths, e.missing = BranchPushed, nil, missing{}
 	switch {
@@ -195,6 +204,23 @@ func refEvents(e Event, before, after string) []Event {
 		return []Event{pushed}
 	}
 	return []Event{e}
+}
+
+// numericID formats a provider's numeric ID, or returns "" if it is missing.
+func numericID(id int64) string {
+	if id == 0 {
+		return ""
+	}
+	return strconv.FormatInt(id, 10)
+}
+
+// isFork compares the source and target repositories of a change by ID or name. It
+// returns nil if either is unknown.
+func isFork(source, target string) *bool {
+	if source == "" || target == "" {
+		return nil
+	}
+	return new(source != target)
 }
 
 // timeLayouts lists the time formats that providers use.

@@ -14,7 +14,7 @@ var (
 	gitHubEvents = map[string]parseFunc{"push": parseGitHubPush, "pull_request": parseGitHubPullRequest, "pull_request_review": parseGitHubReview, "release": parseGitHubRelease,
 		"issue_comment": parseGitHubComment, "workflow_run": parseGitHubWorkflowRun}
 	giteaEvents = map[string]parseFunc{"push": parseGiteaPush, "delete": parseGiteaDelete, "pull_request": parseGitHubPullRequest, "pull_request_approved": parseGitHubReview,
-		"pull_request_rejected": parseGitHubReview, "release": parseGitHubRelease, "issue_comment": parseGitHubComment, "workflow_run": parseGitHubWorkflowRun}
+		"pull_request_rejected": parseGitHubReview, "release": parsePublishedRelease, "issue_comment": parseGitHubComment, "workflow_run": parseGiteaWorkflowRun}
 )
 
 // maxFiles is how many files of a commit GitHub lists.
@@ -42,7 +42,8 @@ func withFiles(paths []string, commit forgeapi.Payload) []string {
 // hubEvent returns the fields common to all GitHub events.
 func hubEvent(p forgeapi.Payload) Event {
 	return Event{Page: p.Text("repository.html_url"),
-		Custom: Custom{Repository: p.Text("repository.full_name"), URL: p.Text("repository.clone_url"), User: p.Text("sender.login")}}
+		Custom: Custom{RepositoryID: numericID(p.Int("repository.id")), DefaultBranch: p.Text("repository.default_branch"),
+			Repository: p.Text("repository.full_name"), URL: p.Text("repository.clone_url"), User: p.Text("sender.login")}}
 }
 
 func parseGitHubPush(p forgeapi.Payload, _ string) []Event {
@@ -72,13 +73,21 @@ func parseGitHubPush(p forgeapi.Payload, _ string) []Event {
 	return refEvents(e, before, after)
 }
 
-// parseGiteaPush is like parseGitHubPush, except for a new branch, for which Gitea
-// also lists commits that already existed.
+// parseGiteaPush is like parseGitHubPush, but does not trust the listed files. Gitea
+// does not mark a force push, and for a new branch it lists commits that already existed.
 func parseGiteaPush(p forgeapi.Payload, event string) []Event {
-	list, standard := parseGitHubPush(p, event), p.Text("repository.default_branch")
+	list := parseGitHubPush(p, event)
 	for i := range list {
-		if isZeroCommit(p.Text("before")) && list[i].Type == BranchPushed && standard != list[i].Branch {
-			list[i].Paths, list[i].missing = nil, missing{from: standard, to: p.Text("after")}
+		e, from := &list[i], p.Text("before")
+		if isZeroCommit(from) {
+			from = e.DefaultBranch
+		}
+		switch {
+		case e.Type != BranchPushed:
+		case from != e.Branch:
+			e.Paths, e.missing = nil, missing{from: from, to: p.Text("after")}
+		case p["total_commits"] == nil: // the first push, with a list that may be truncated
+			e.Paths = nil
 		}
 	}
 	return list
@@ -91,7 +100,7 @@ func parseGiteaDelete(p forgeapi.Payload, _ string) []Event {
 		return nil
 	}
 	e := hubEvent(p)
-	e.Type, e.Subject, e.Branch = BranchDeleted, p.Text("ref"), p.Text("ref")
+	e.Type, e.Subject, e.Branch, e.Fork = BranchDeleted, p.Text("ref"), p.Text("ref"), new(false)
 	return []Event{e}
 }
 
@@ -100,10 +109,23 @@ func hubChange(p forgeapi.Payload) Event {
 	e, c := hubEvent(p), p.In("pull_request")
 	e.Number, e.Title, e.Link, e.At = cmp.Or(p.Int("number"), c.Int("number")), c.Text("title"), c.Text("html_url"), parseTime(c.Text("updated_at"))
 	e.Subject = strconv.FormatInt(e.Number, 10)
-	e.Branch, e.From, e.Commit = c.Text("base.ref"), c.Text("head.ref"), c.Text("head.sha")
-	e.Fork = new(c.Text("head.repo.full_name") != e.Repository)
+	e.Branch, e.From, e.Commit = cmp.Or(c.Text("base.ref"), c.Text("base_branch")), cmp.Or(c.Text("head.ref"), c.Text("head_branch")), c.Text("head.sha") // Gogs uses base_branch and head_branch
+	e.Fork = hubFork(c, e.Repository)
 	e.missing = missing{change: e.Number, files: int(c.Int("changed_files"))}
 	return e
+}
+
+// hubFork reports whether a pull request comes from another repository, or returns nil
+// if that is unknown.
+func hubFork(c forgeapi.Payload, repository string) *bool {
+	if source, sent := c.In("head")["repo"]; sent && source == nil { // the fork was deleted
+		return new(true)
+	}
+	fork := isFork(cmp.Or(c.Text("head.repo.full_name"), c.Text("head_repo.full_name")), repository)
+	if fork != nil && !*fork && strings.HasPrefix(c.Text("head.ref"), "refs/pull/") && !c.Is("merged") {
+		return nil // on Gitea, any reader can open a pull request without a branch (AGit)
+	}
+	return fork
 }
 
 func parseGitHubPullRequest(p forgeapi.Payload, _ string) []Event {
@@ -128,21 +150,52 @@ var verdicts = map[string]string{"approved": "approved", "changes_requested": "c
 // event name.
 func parseGitHubReview(p forgeapi.Payload, event string) []Event {
 	verdict := cmp.Or(verdicts[strings.TrimPrefix(event, "pull_request_")], verdicts[p.Text("review.state")])
-	if action := p.Text("action"); p.In("pull_request") == nil || action != "submitted" && action != "reviewed" || verdict == "" {
+	action := p.Text("action")
+	if action == "dismissed" {
+		verdict = "withdrawn"
+	}
+	if p.In("pull_request") == nil || action != "submitted" && action != "reviewed" && action != "dismissed" || verdict == "" {
 		return nil
 	}
 	e := hubChange(p)
 	e.Type, e.Verdict, e.Link = ChangeReviewed, verdict, cmp.Or(p.Text("review.html_url"), e.Link)
-	e.preferTime(p.Text("review.submitted_at"))
+	if action != "dismissed" {
+		e.preferTime(p.Text("review.submitted_at"))
+	}
 	return []Event{e}
 }
 
+// parseGitHubRelease also reads the action "released", which is all that GitHub sends
+// when a pre-release is promoted. A regular release sends both actions, so the event ID
+// comes from the release instead of the delivery.
 func parseGitHubRelease(p forgeapi.Payload, _ string) []Event {
+	action, r := p.Text("action"), p.In("release")
+	if action != "published" && action != "released" {
+		return nil
+	}
+	list := releaseEvents(p)
+	for i := range list {
+		list[i].ID = "release/" + digest(numericID(r.Int("id")), r.Text("tag_name"), r.Text("published_at"), strconv.FormatBool(r.Is("prerelease")))
+	}
+	return list
+}
+
+// parsePublishedRelease parses a Gitea release. Gitea reports a promoted pre-release
+// like any other edit, so that produces no event.
+func parsePublishedRelease(p forgeapi.Payload, _ string) []Event {
+	if p.Text("action") != "published" {
+		return nil
+	}
+	return releaseEvents(p)
+}
+
+func releaseEvents(p forgeapi.Payload) []Event {
 	r := p.In("release")
-	if p.Text("action") != "published" || r.Is("draft") {
+	if r.Is("draft") {
 		return nil
 	}
 	e, tag := hubEvent(p), r.Text("tag_name")
+	e.Fork = new(false)
 	e.Type, e.Subject, e.Tag, e.Title = ReleaseCreated, tag, tag, cmp.Or(r.Text("name"), tag)
 	e.Link, e.At, e.Prerelease = r.Text("html_url"), parseTime(r.Text("published_at")), new(r.Is("prerelease"))
 	e.missing = missing{ref: tag}
@@ -160,27 +213,5 @@ func parseGitHubComment(p forgeapi.Payload, _ string) []Event {
 	if p.At("issue.pull_request") != nil {
 		e.missing = missing{head: e.Number}
 	}
-	return []Event{e}
-}
-
-// outcomes maps the conclusions of providers to CDEvents outcomes. Others, such as
-// skipped, produce no event because nothing ran to completion.
-var outcomes = map[string]string{"success": "success", "neutral": "success", "failure": "failure", "cancelled": "cancel", "stale": "cancel",
-	"timed_out": "error", "startup_failure": "error"}
-
-func parseGitHubWorkflowRun(p forgeapi.Payload, _ string) []Event {
-	r, e := p.In("workflow_run"), hubEvent(p)
-	e.run = &ciRun{Name: cmp.Or(r.Text("name"), "workflow"), URI: r.Text("html_url")}
-	e.Type = map[string]string{"requested": RunQueued, "in_progress": RunStarted, "completed": RunFinished}[p.Text("action")]
-	if e.Type == RunFinished {
-		e.run.Outcome = outcomes[r.Text("conclusion")]
-	}
-	if e.Type == "" || e.Type == RunFinished && e.run.Outcome == "" {
-		return nil
-	}
-	e.Subject, e.Branch, e.Commit = strconv.FormatInt(r.Int("id"), 10), r.Text("head_branch"), r.Text("head_sha")
-	e.Title, e.Link, e.At = cmp.Or(r.Text("display_title"), r.Text("head_commit.message")), r.Text("html_url"), parseTime(r.Text("updated_at"))
-	e.Author = r.Text("head_commit.author.email")
-	e.Fork = new(r.In("head_repository") != nil && r.Text("head_repository.full_name") != e.Repository)
 	return []Event{e}
 }

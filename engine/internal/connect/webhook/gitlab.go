@@ -12,7 +12,8 @@ var gitLabEvents = map[string]parseFunc{"Push Hook": parseGitLabPush, "Tag Push 
 	"Release Hook": parseGitLabRelease, "Pipeline Hook": parseGitLabPipeline}
 
 func labEvent(p forgeapi.Payload) Event {
-	return Event{Page: p.Text("project.web_url"), Custom: Custom{Repository: p.Text("project.path_with_namespace"), URL: p.Text("project.git_http_url"),
+	return Event{Page: p.Text("project.web_url"), Custom: Custom{RepositoryID: numericID(p.Int("project.id")), DefaultBranch: p.Text("project.default_branch"),
+		Repository: p.Text("project.path_with_namespace"), URL: p.Text("project.git_http_url"),
 		User: cmp.Or(p.Text("user_username"), p.Text("user.username"))}} // a push uses user_username
 }
 
@@ -28,12 +29,11 @@ func parseGitLabPush(p forgeapi.Payload, _ string) []Event {
 			e.Title, e.Author = c.Text("message"), c.Text("author.email")
 		}
 	}
-	// A push without commits means that the branch was reset to an earlier commit.
-	if int(p.Int("total_commits_count")) > len(commits) || !isZeroCommit(before) && len(commits) == 0 {
+	if int(p.Int("total_commits_count")) > len(commits) {
 		e.Paths = nil
 	}
-	if e.Paths == nil && !isZeroCommit(before) {
-		e.missing = missing{from: before, to: after}
+	if !isZeroCommit(before) { // GitLab does not mark a force push, whose removed commits also change files
+		e.Paths, e.missing = nil, missing{from: before, to: after}
 	}
 	return refEvents(e, before, after)
 }
@@ -43,14 +43,14 @@ func labChange(p, c forgeapi.Payload) Event {
 	e := labEvent(p)
 	e.Number, e.Title, e.Link, e.At = c.Int("iid"), c.Text("title"), c.Text("url"), parseTime(c.Text("updated_at"))
 	e.Subject = strconv.FormatInt(e.Number, 10)
-	e.Branch, e.From, e.Fork = c.Text("target_branch"), c.Text("source_branch"), new(fromFork(c))
+	e.Branch, e.From, e.Fork = c.Text("target_branch"), c.Text("source_branch"), fromFork(c)
 	e.Commit, e.Author = c.Text("last_commit.id"), c.Text("last_commit.author.email")
 	e.missing = missing{change: e.Number}
 	return e
 }
 
-func fromFork(c forgeapi.Payload) bool {
-	return c.Int("source_project_id") != c.Int("target_project_id")
+func fromFork(c forgeapi.Payload) *bool {
+	return isFork(numericID(c.Int("source_project_id")), numericID(c.Int("target_project_id")))
 }
 
 func parseGitLabMergeRequest(p forgeapi.Payload, _ string) []Event {
@@ -108,7 +108,7 @@ func parseGitLabRelease(p forgeapi.Payload, _ string) []Event {
 	}
 	e, tag := labEvent(p), p.Text("tag")
 	e.Type, e.Subject, e.Tag, e.Title, e.Link, e.At = ReleaseCreated, tag, tag, cmp.Or(p.Text("name"), tag), p.Text("url"), parseTime(p.Text("released_at"))
-	e.Commit, e.Author = p.Text("commit.id"), p.Text("commit.author.email")
+	e.Commit, e.Author, e.Fork = p.Text("commit.id"), p.Text("commit.author.email"), new(false)
 	return []Event{e}
 }
 
@@ -131,9 +131,14 @@ func parseGitLabPipeline(p forgeapi.Payload, _ string) []Event {
 	e.Type, e.ID = labRuns[status], fmt.Sprintf("pipeline/%d/%s", id, status)
 	e.run = &ciRun{Name: cmp.Or(r.Text("name"), "pipeline"), URI: cmp.Or(r.Text("url"), fmt.Sprintf("%s/-/pipelines/%d", e.Page, id)), Outcome: labOutcomes[status]}
 	e.Subject, e.Commit, e.Link, e.At = strconv.FormatInt(id, 10), r.Text("sha"), e.run.URI, parseTime(cmp.Or(r.Text("finished_at"), r.Text("created_at")))
-	if e.Branch = r.Text("ref"); r.Is("tag") {
-		e.Branch, e.Tag = "", e.Branch
+	e.Title, e.Author, e.Cause = p.Text("commit.message"), p.Text("commit.author.email"), runCause(r.Text("source"))
+	switch ref, change := r.Text("ref"), p.In("merge_request"); {
+	case change != nil || e.Cause == causeMergeRequest: // ref is the source branch, which a fork can name freely
+		e.Cause, e.From, e.Number, e.Fork = causeMergeRequest, cmp.Or(change.Text("source_branch"), ref), change.Int("iid"), fromFork(change)
+	case r.Is("tag"):
+		e.Tag, e.Fork = ref, new(false)
+	case e.Cause != "":
+		e.Branch, e.Fork = ref, new(false)
 	}
-	e.Title, e.Author, e.Fork = p.Text("commit.message"), p.Text("commit.author.email"), new(fromFork(p.In("merge_request")))
 	return []Event{e}
 }

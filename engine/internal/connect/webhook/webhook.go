@@ -58,6 +58,7 @@ func Read(kind string, header http.Header, body []byte) (Delivery, error) {
 		return d, fmt.Errorf("the body is not a valid %q event: %w", event, err)
 	}
 	for _, e := range read(p, event) {
+		e.missing.defaultBranch = kind == connect.Bitbucket && e.DefaultBranch == "" && e.Type != CommentCreated
 		if e.Forge = kind; !strings.HasPrefix(e.Text, ownComment) {
 			d.Events = append(d.Events, e)
 		}
