@@ -23,7 +23,7 @@ type RolesSpec struct {
 
 // User is a person or a bot. Its key is its name.
 type User struct {
-	Identities []string `yaml:"identities" json:"identities,omitempty"` // "git:<e-mail>", "penstock:<another credential, or a former name>", "slack:…", "oidc:…"
+	Identities []string `yaml:"identities" json:"identities,omitempty"` // "git:<e-mail>", "github:<account ID>", "penstock:<another credential, or a former name>", "slack:…", "oidc:…"
 }
 
 // Role is a set of users and groups.
@@ -89,6 +89,9 @@ func Identity(id string) string {
 		}
 		name = strings.ToLower(strings.TrimSpace(name))
 	}
+	if kind, host, account, ok := splitAccount(kind + ":" + name); ok {
+		return Account(kind, host, account)
+	}
 	if strings.HasPrefix(id, kind+":") && id[len(kind)+1:] == name {
 		return id
 	}
@@ -99,12 +102,14 @@ func Identity(id string) string {
 type identityIndex struct {
 	builtFrom      []*Roles
 	userByIdentity map[string]string
+
+	userByPrivateAddress map[string]string // by the account in a private commit address that a user lists
 }
 
 // IndexPeople builds the index that UserByIdentity uses. The index is valid as long
 // as c.Roles does not change.
 func (c *Catalog) IndexPeople() {
-	p := identityIndex{slices.Clone(c.Roles), map[string]string{}}
+	p := identityIndex{slices.Clone(c.Roles), map[string]string{}, map[string]string{}}
 	for _, doc := range c.Roles {
 		for _, name := range slices.Sorted(maps.Keys(doc.Spec.Users)) {
 			u := doc.Spec.Users[name]
@@ -114,6 +119,9 @@ func (c *Catalog) IndexPeople() {
 			for _, id := range u.Identities {
 				if id = Identity(id); p.userByIdentity[id] == "" { // if two users share an identity, the first wins
 					p.userByIdentity[id] = name
+				}
+				if account := AuthorIdentity(id); account != id && p.userByPrivateAddress[account] == "" {
+					p.userByPrivateAddress[account] = name
 				}
 			}
 		}
@@ -125,12 +133,17 @@ func (c *Catalog) IndexPeople() {
 // "git:ana@acme.example", or "" if there is none. Identities are compared as in
 // Identity.
 func (c *Catalog) UserByIdentity(identity string) string {
+	return c.identityIndex().userByIdentity[Identity(identity)]
+}
+
+// identityIndex returns the index of the current Roles.
+func (c *Catalog) identityIndex() identityIndex {
 	if !slices.Equal(c.identities.builtFrom, c.Roles) {
 		other := Catalog{Roles: c.Roles}
 		other.IndexPeople()
-		return other.identities.userByIdentity[Identity(identity)]
+		return other.identities
 	}
-	return c.identities.userByIdentity[Identity(identity)]
+	return c.identities
 }
 
 // IdentitiesOf returns the canonical identities of a user.
@@ -206,6 +219,9 @@ func (k *docChecker) checkRoles(doc *Roles) {
 			} else if address, ok := strings.CutPrefix(same, "git:"); ok && (!strings.Contains(address, "@") || strings.ContainsAny(address, " \t")) {
 				k.warnAtKey(at, "identity-without-address", `use the address that git log shows: "git:ana@acme.example"`,
 					"%q has no email address, so no commits are attributed to %s, who could then approve their own change", id, name)
+			} else if _, _, _, account := splitAccount(same); account && !IsAccount(same) {
+				k.warnAtKey(at, "identity-without-id", `use the account's ID, as in the userId of its events: "github:4711", or "gitlab:git.acme.example/12" if self-hosted`,
+					"%q is not an account ID, so it matches no one", id)
 			}
 			if o, taken := owners[same]; taken && o.name != name {
 				// If two users spell the same identity differently, only warn, because older

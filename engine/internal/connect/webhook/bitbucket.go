@@ -32,7 +32,7 @@ func bitbucketParser(event string) parseFunc {
 // cloudEvent returns the fields common to all Bitbucket Cloud events.
 func cloudEvent(p forgeapi.Payload) Event {
 	page := p.Text("repository.links.html.href")
-	e := Event{Page: page, Custom: Custom{Repository: p.Text("repository.full_name"), User: cmp.Or(p.Text("actor.nickname"), p.Text("actor.display_name"))}}
+	e := Event{Page: page, Custom: Custom{Repository: p.Text("repository.full_name"), User: cloudAccountID(p.In("actor"))}}
 	e.RepositoryID, e.DefaultBranch = p.Text("repository.uuid"), p.Text("repository.mainbranch.name")
 	if page != "" {
 		e.URL = page + ".git"

@@ -25,7 +25,7 @@ func (s *Site) Complete(ctx context.Context, d *Delivery) error {
 	var errs []error
 	for i := range d.Events {
 		e := &d.Events[i]
-		for _, ask := range []func(context.Context, *Event) error{s.findCommit, s.findHead, s.findPaths, s.findDefaultBranch, s.confirmRunBranch} {
+		for _, ask := range []func(context.Context, *Event) error{s.findCommit, s.checkTagUnmoved, s.findHead, s.findPaths, s.findDefaultBranch, s.confirmRunBranch} {
 			if err := ask(ctx, e); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", e.Repository, err))
 			}
@@ -43,6 +43,8 @@ func (s *Site) findCommit(ctx context.Context, e *Event) error {
 	var c forgeapi.Payload
 	path := repository + "/commits/" + ref
 	switch s.kind {
+	case connect.GitHub: // a bare name could also match a branch
+		path = repository + "/commits/tags/" + escapePath(e.missing.ref)
 	case connect.Gitea:
 		path = repository + "/tags/" + ref
 	case connect.Bitbucket:
@@ -71,6 +73,9 @@ func (s *Site) findHead(ctx context.Context, e *Event) error {
 	}
 	of := hubChange(forgeapi.Payload{"repository": map[string]any{"full_name": e.Repository}, "pull_request": map[string]any(c)})
 	e.Commit, e.Branch, e.From, e.Fork = of.Commit, of.Branch, of.From, of.Fork
+	if !headPredates(c, e.At) {
+		e.Commit, e.CommitUnknown = "", "the head of the pull request may be newer than the comment; review it and comment again"
+	}
 	return nil
 }
 

@@ -62,6 +62,11 @@ type Custom struct {
 	RepositoryID  string `json:"repositoryId,omitempty"` // the provider's ID, which survives a rename
 	DefaultBranch string `json:"defaultBranch,omitempty"`
 	Cause         string `json:"cause,omitempty"` // what started a CI run
+
+	UserID        string `json:"userId,omitempty"`        // account of User, as an identity in Roles: "github:4711"
+	OpenedBy      string `json:"openedBy,omitempty"`      // login of the user who opened the merge request
+	OpenedByID    string `json:"openedById,omitempty"`    // account of OpenedBy
+	CommitUnknown string `json:"commitUnknown,omitempty"` // why Commit is withheld
 }
 
 // Event is a provider-independent event from a Git provider.

@@ -73,9 +73,9 @@ func TestComplete_FetchesMissingFields(t *testing.T) {
 		"a pull request whose list is short": {connect.GitHub, "", missing{change: 7, files: 2}, map[string]string{
 			"GET repos/acme/shop/pulls/7/files": `[{"filename":"a.go"}]`}, "unknown, 709d"},
 		"a release of GitHub": {connect.GitHub, "", missing{ref: "v1/2"}, map[string]string{
-			"GET repos/acme/shop/commits/v1%2F2": `{"sha":"1f2e"}`}, "unknown, 1f2e"},
+			"GET repos/acme/shop/commits/tags/v1/2": `{"sha":"1f2e"}`}, "unknown, 1f2e"},
 		"a comment on GitHub": {connect.GitHub, "", missing{head: 7}, map[string]string{
-			"GET repos/acme/shop/pulls/7": `{"number":7,"base":{"ref":"main"},"head":{"ref":"x","sha":"1f2e"}}`}, "unknown, 1f2e main"},
+			"GET repos/acme/shop/pulls/7": `{"number":7,"base":{"ref":"main"},"head":{"ref":"x","sha":"1f2e"}}`}, "unknown,  main"},
 		"a long push to Gitea": {connect.Gitea, "https://git.acme.example", between, map[string]string{
 			"GET repos/acme/shop/compare/a...b": `{"total_commits":2,"commits":[{"files":[{"filename":"a.go"}]},{"files":[{"filename":"b.go"}]}]}`,
 			"GET repos/acme/shop/compare/b...a": `{"total_commits":0,"commits":[]}`}, "a.go b.go, 709d"},

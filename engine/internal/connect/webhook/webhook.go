@@ -60,6 +60,7 @@ func Read(kind string, header http.Header, body []byte) (Delivery, error) {
 	for _, e := range read(p, event) {
 		e.missing.defaultBranch = kind == connect.Bitbucket && e.DefaultBranch == "" && e.Type != CommentCreated
 		if e.Forge = kind; !strings.HasPrefix(e.Text, ownComment) {
+			e.setAccounts(p)
 			d.Events = append(d.Events, e)
 		}
 	}
