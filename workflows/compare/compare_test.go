@@ -227,3 +227,33 @@ func TestDiffField_ReportsChangePastDisplayLimit(t *testing.T) {
 		t.Errorf("got %+v, want a weakening that shows the difference", c)
 	}
 }
+
+// A flag's definition applies immediately, without the rules of its environments.
+func TestFlagEdit_WeakerIfItBypassesARelease(t *testing.T) {
+	const variants = "variants: {old: 1, new: 2, next: 3}, "
+	flag := func(spec string) *workflows.Catalog {
+		return parseCatalog(t, "apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: production}\n---\napiVersion: penstock/v1\nkind: Flag\nmetadata: {name: checkout}\nspec: {"+spec+"}\n")
+	}
+	const beta, minors = "{when: context.beta, variant: on}", "{when: context.minor, variant: off}"
+	for _, c := range []struct {
+		before, after string
+		weaker        bool
+	}{
+		{variants + "released: new, default: old", variants + "released: next, default: old", true},
+		{variants + "released: new, default: old", variants + "released: new, default: next", true},
+		{"variants: {on: 1, off: 0}", "variants: {on: 2, off: 0}", true},
+		{"variants: {on: 1, off: 0, spare: 2}", "variants: {on: 1, off: 0, spare: 3}", false},
+		{"", "shares: {production: 10}", true},
+		{"shares: {production: 10}", "shares: {production: 100}", true},
+		{"shares: {production: 100}", "shares: {production: 10}", false},
+		{"", "targeting: [" + beta + "]", true},
+		{"targeting: [" + beta + "]", "", false},
+		{"", "targeting: [" + minors + "]", false},
+		{"targeting: [" + minors + "]", "", true},
+		{"targeting: [" + minors + ", " + beta + "]", "targeting: [" + beta + ", " + minors + "]", true},
+	} {
+		if got := Catalogs(flag(c.before), flag(c.after)); len(got) != 1 || got[0].Weaker != c.weaker {
+			t.Errorf("from {%s} to {%s}: %v, want one change with Weaker = %t", c.before, c.after, got, c.weaker)
+		}
+	}
+}
