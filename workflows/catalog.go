@@ -27,11 +27,12 @@ type Catalog struct {
 // Extended returns the templates that a workflow extends, nearest first. whole is
 // false if a template is missing or the chain has a cycle.
 func (c *Catalog) Extended(w *Workflow) (templates []string, whole bool) {
+	seen := map[string]bool{}
 	for name := w.Spec.Extends; name != ""; name = c.Templates[name].Spec.Extends {
-		if c.Templates[name] == nil || slices.Contains(templates, name) {
+		if c.Templates[name] == nil || seen[name] {
 			return templates, false
 		}
-		templates = append(templates, name)
+		templates, seen[name] = append(templates, name), true
 	}
 	return templates, true
 }

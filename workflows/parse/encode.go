@@ -210,7 +210,7 @@ func (s *Set) Annotate(doc Document, edits []workflows.Edit) ([]byte, error) {
 	}
 	var under []*source
 	if w := s.catalog.Workflows[doc.Name]; w != nil && doc.Kind == workflows.KindWorkflow {
-		under = templateSources(s.catalog, w, texts)
+		under = newTemplateChains(s.catalog, texts).sourcesOf(w)
 	}
 	return annotate(doc, under, edits)
 }

@@ -3,6 +3,7 @@ package parse
 import (
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/penstock-cd/penstock/events/render"
 
@@ -20,13 +21,14 @@ func (c *Cache) applyTemplates(units []*documentUnit) {
 			catalog.Templates[u.doc.Name], texts[u.doc.Name] = t, u.src
 		}
 	}
+	chains := newTemplateChains(catalog, texts)
 	parallelFor(len(units), func(i int) {
 		u := units[i]
 		w, ok := u.value.(*workflows.Workflow)
 		if !ok || w.Spec.Extends == "" {
 			return
 		}
-		under := templateSources(catalog, w, texts)
+		under := chains.sourcesOf(w)
 		basis := templateKeyOf(u.src, under)
 		known := c.lookup(u.src.text)
 		switch i := slices.IndexFunc(known, func(k *cacheEntry) bool { return k.templateKey == basis }); {
@@ -40,15 +42,71 @@ func (c *Cache) applyTemplates(units []*documentUnit) {
 	})
 }
 
-// templateSources returns the sources of the templates that a workflow extends,
-// nearest first.
-func templateSources(c *workflows.Catalog, w *workflows.Workflow, texts map[string]*source) (under []*source) {
-	templates, _ := c.Extended(w)
-	for _, name := range templates {
-		src := *texts[name] // copied, because a source is not safe for concurrent use
-		under = append(under, &src)
+// templateChains merges each chain of templates once, however many workflows extend
+// it. It is safe for concurrent use.
+type templateChains struct {
+	catalog *workflows.Catalog
+	texts   map[string]*source
+
+	mu     sync.Mutex
+	merged map[chainKey]func() mergedSpec
+}
+
+func newTemplateChains(catalog *workflows.Catalog, texts map[string]*source) *templateChains {
+	return &templateChains{catalog: catalog, texts: texts, merged: map[chainKey]func() mergedSpec{}}
+}
+
+// chainKey identifies a chain of templates by its first template. The length tells
+// apart the chains that a cycle produces.
+type chainKey struct {
+	first  string
+	length int
+}
+
+// mergedSpec is the merged spec of a chain of templates. Its nodes are shared and
+// must not be modified. Their lines are counted from the end of the chain, whose last
+// line is 0, so that they are the same for every document that extends it.
+type mergedSpec struct {
+	spec  *yaml.Node // nil if the first template has no spec
+	lines int        // total number of lines in the chain
+	patcher
+}
+
+// sourcesOf returns the sources of the templates that a workflow extends, nearest
+// first.
+func (c *templateChains) sourcesOf(w *workflows.Workflow) []*source {
+	names, _ := c.catalog.Extended(w)
+	under := make([]*source, len(names))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	merged := func() mergedSpec { return mergedSpec{patcher: patcher{nodesLeft: maxNodes}} }
+	for i, name := range slices.Backward(names) {
+		key, base := chainKey{name, len(names) - i}, merged
+		if c.merged[key] == nil {
+			c.merged[key] = sync.OnceValue(func() mergedSpec { return base().extendedBy(*c.texts[name]) })
+		}
+		merged = c.merged[key]
+		src := *c.texts[name] // copied, because a source is not safe for concurrent use
+		src.merged, under[i] = merged, &src
 	}
 	return under
+}
+
+// extendedBy returns the chain with another template in front of it.
+func (m mergedSpec) extendedBy(template source) mergedSpec {
+	base := m.spec
+	m.spec, m.lines = nil, m.lines+len(template.ownLines())
+	tree, problem := parseYAML(&template)
+	if problem != nil {
+		return m // the syntax error is reported for the template itself
+	}
+	shiftLines(tree, -m.lines)
+	if own := valueSlot(tree, "spec"); own != nil {
+		if m.spec = *own; base != nil {
+			m.spec = m.merge(base, *own, 0)
+		}
+	}
+	return m
 }
 
 // hasAllTemplates reports whether all templates that a workflow extends exist.
@@ -63,11 +121,11 @@ func templateKeyOf(src *source, under []*source) string {
 	if len(under) == 0 {
 		return ""
 	}
-	parts := fmt.Sprintf("%s:%d", src.file, src.firstLine)
+	parts := fmt.Appendf(nil, "%s:%d", src.file, src.firstLine)
 	for _, t := range under {
-		parts += fmt.Sprintf(" %s:%d %s", t.file, t.firstLine, digestOf(t.text))
+		parts = fmt.Appendf(parts, " %s:%d %d:%s", t.file, t.firstLine, len(t.text), t.text)
 	}
-	return parts
+	return digestOf(parts)
 }
 
 // withTemplates returns a source with the lines of the templates appended.
@@ -76,32 +134,28 @@ func (s *source) withTemplates(under []*source) *source {
 		return s
 	}
 	whole := &source{file: s.file, firstLine: s.firstLine, text: s.text, lines: slices.Clip(s.ownLines()), templates: under}
+	whole.ends = []int{len(whole.lines)}
 	for _, t := range under {
 		whole.lines = append(whole.lines, t.ownLines()...)
+		whole.ends = append(whole.ends, len(whole.lines))
 	}
 	return whole
 }
 
 // ownLines returns the lines of the document without those of its templates.
 func (s *source) ownLines() []string {
-	n := len(s.lines)
-	for _, t := range s.templates {
-		n -= len(t.ownLines())
+	if len(s.templates) == 0 {
+		return s.lines
 	}
-	return s.lines[:n]
+	return s.lines[:s.ends[0]]
 }
 
 // filePos converts a line and byte column of the source to a file position.
 func (s *source) filePos(line, column int) workflows.Pos {
 	at := s
-	if n := len(s.ownLines()); line > n {
-		line -= n
-		for _, t := range s.templates {
-			if at = t; line <= len(t.ownLines()) {
-				break
-			}
-			line -= len(t.ownLines())
-		}
+	if i, _ := slices.BinarySearch(s.ends, line); i > 0 {
+		i = min(i, len(s.templates))
+		at, line = s.templates[i-1], line-s.ends[i-1]
 	}
 	return workflows.Pos{File: at.file, Line: at.firstLine + line - 1, Column: column}
 }
@@ -123,25 +177,11 @@ func (s *source) lineAt(p workflows.Pos) int {
 // mergeTemplates merges the tree of a document with those of its templates. Each
 // spec is a JSON merge patch (RFC 7396) on the next one.
 func (s *source) mergeTemplates(root *yaml.Node) (*yaml.Node, *workflows.Problem) {
-	before, trees := len(s.ownLines()), []*yaml.Node{root}
-	for _, t := range s.templates {
-		tree, problem := parseYAML(t)
-		if problem != nil {
-			break // the syntax error is reported for the template itself
-		}
-		shiftLines(tree, before)
-		before += len(t.ownLines())
-		trees = append(trees, tree)
+	chain := s.templates[0].merged()
+	if own := valueSlot(root, "spec"); own != nil && chain.spec != nil && chain.nodesLeft >= 0 {
+		*own = chain.merge(copyShifted(chain.spec, len(s.lines), map[*yaml.Node]*yaml.Node{}), *own, 0)
 	}
-	p := patcher{nodesLeft: maxNodes}
-	for i := len(trees) - 1; i > 0; i-- {
-		under, over := valueSlot(trees[i], "spec"), valueSlot(trees[i-1], "spec")
-		if under == nil || over == nil {
-			continue
-		}
-		*over = p.merge(*under, *over, 0)
-	}
-	if p.nodesLeft < 0 {
+	if chain.nodesLeft < 0 {
 		problem := s.newProblem(root.Line, 1, "too-large", "spec.extends", fmt.Sprintf("the document has more than %d nodes, including its templates", maxNodes), "split the document")
 		return root, &problem
 	}
@@ -153,6 +193,21 @@ func shiftLines(n *yaml.Node, lines int) {
 	for _, child := range n.Content {
 		shiftLines(child, lines)
 	}
+}
+
+// copyShifted returns a deep copy of a tree with its lines shifted. copies holds the
+// nodes copied so far, so that shared nodes and the targets of aliases stay shared.
+func copyShifted(n *yaml.Node, lines int, copies map[*yaml.Node]*yaml.Node) *yaml.Node {
+	if n == nil || copies[n] != nil {
+		return copies[n]
+	}
+	c := new(*n)
+	copies[n] = c
+	c.Line, c.Alias, c.Content = n.Line+lines, copyShifted(n.Alias, lines, copies), slices.Clone(n.Content)
+	for i, child := range n.Content {
+		c.Content[i] = copyShifted(child, lines, copies)
+	}
+	return c
 }
 
 // valueSlot returns a pointer to the value of key in a mapping, or nil if the key is

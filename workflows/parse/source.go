@@ -19,6 +19,11 @@ type source struct {
 	text      []byte
 	lines     []string  // the document's lines, followed by those of its templates
 	templates []*source // the templates that the document extends, nearest first
+	ends      []int     // for the document and each of its templates, the number of its last line in lines
+
+	// merged returns the spec of a template, merged with those that follow it in a
+	// document's templates. It is set only for the elements of templates.
+	merged func() mergedSpec
 
 	// The last result of byteColumn, cached because calls go from left to right and a
 	// file can be one long line.
