@@ -70,7 +70,7 @@ func ShippedKinds() map[string]*TaskKind {
 				"markup":   "list(string)?"}, // pieces of the text that keep their markup, in order
 			Outputs: map[string]string{"sent": "bool", "service": "string?"}},
 		"command": {Runs: events.RunsOnce,
-			Inputs:  map[string]string{"run": "list(string)", "repository": "string?", "commit": "string?", "env": "map(string)?"},
+			Inputs:  map[string]string{"run": "list(string)", "repository": "string?", "commit": "string?", "env": "map(string)?", "keepLock": "bool?"},
 			Outputs: map[string]string{"exitCode": "int", "output": "map(any)?"}},
 	} {
 		kinds[name] = &TaskKind{Metadata: Metadata{Name: name, Description: "built into Penstock"}, Spec: spec}
@@ -188,6 +188,7 @@ var builtinInputDocs = map[string]map[string]string{
 		"run":        "Program and arguments. For a shell, use [sh, -c, '…'].",
 		"repository": "Repository, as for build, to run in a fresh checkout. Default: an empty directory.",
 		"commit":     "Commit to check out.",
+		"keepLock":   "Keep the state's environment locked after a timeout or cancellation, because the work may be half done. Set it for migrations. Default: false.",
 		"env":        "Additional environment variables for the program. The value secret:db is replaced with the state's secret db.",
 	},
 }

@@ -38,6 +38,23 @@ func wasInterrupted(outcome string) bool {
 	return outcome == events.Inconclusive || outcome == events.TimedOut || outcome == events.Cancelled
 }
 
+// coreVersionCommandUnlock is the first core version whose runs release the lock
+// after a worker has stopped a command.
+const coreVersionCommandUnlock = 18
+
+// isStoppedCommand reports whether a worker stopped a task of the built-in kind
+// command, at its timeout or after a cancellation, and the task does not ask to keep
+// the lock. An inconclusive command does not count, because it may still be running.
+func (x *step) isStoppedCommand(t *Task, r events.Result) bool {
+	return x.s.Core >= coreVersionCommandUnlock && x.isCommandTask(t) && !t.KeepsLock && r.Outcome != events.Inconclusive
+}
+
+// isCommandTask reports whether a task has the built-in kind command.
+func (x *step) isCommandTask(t *Task) bool {
+	kind := x.d.Kinds[t.Kind]
+	return t.Kind == "command" && kind != nil && kind.Origin.Digest == ""
+}
+
 // recordEnvironmentResult records what an attempt left in its environment: a
 // deployment, or an unknown state.
 func (x *step) recordEnvironmentResult(t *Task, r events.Result, outputs record.Values) {
@@ -47,7 +64,7 @@ func (x *step) recordEnvironmentResult(t *Task, r events.Result, outputs record.
 	unknown := fmt.Sprintf("%s %s, so the deployed version is unknown", t.Path, render.Outcome(r.Outcome))
 	switch {
 	case !t.Deploys:
-		if t.Runs != events.RunsOnce || workerRolledBack(r) || !wasInterrupted(r.Outcome) {
+		if t.Runs != events.RunsOnce || workerRolledBack(r) || !wasInterrupted(r.Outcome) || x.isStoppedCommand(t, r) {
 			return
 		}
 		if versionKnown := x.s.Kept[t.Env] == "" || x.s.HalfDone[t.Env]; versionKnown && x.isRunTask(t) {

@@ -103,7 +103,7 @@ type Transition struct {
 // transition. Rewording a message does not count: a replay tells wording apart
 // from decisions (see record.Compare). A record written by another version may replay differently
 // without being damaged.
-const CoreVersion = 17
+const CoreVersion = 18
 
 // coreVersionResults is the first core version whose runs expose run.error and their
 // approvers.

@@ -208,6 +208,8 @@ type Task struct {
 	Target   string            `json:"target,omitempty"`   // for a deployment: fingerprint of the environment's target; see TargetFingerprint
 	Reported bool              `json:"reported,omitempty"` // the start was reported to the environment
 	Served   bool              `json:"served,omitempty"`   // the environment was told that the deployment has served traffic
+
+	KeepsLock bool `json:"keepsLock,omitempty"` // for a command: its keepLock input is true
 }
 
 // Place is a snapshot of an environment's definition, taken when work in it started.

@@ -95,6 +95,7 @@ func (x *step) queueTask(t *Task) {
 		Kind: t.Kind, Runs: t.Runs, With: with, Fence: events.Fence{Grant: x.s.Grants[env], Version: x.version},
 		Timeout: a.Timeout.D().Milliseconds(), Heartbeat: x.s.Beat,
 		HeartbeatTimeout: x.s.BeatLimit, Issued: fromMillis(x.now), AtOnce: x.mayStartWithoutGrant(t, &a)}
+	t.KeepsLock = x.isCommandTask(t) && with["keepLock"] == true
 	task.Masked = len(x.secretsReadBy(a.With)) > 0
 	if t.Lost != "" {
 		task.Mode, task.Runs = events.ModeStatus, events.RunsRepeatable
