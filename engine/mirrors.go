@@ -32,6 +32,9 @@ func (e *Engine) runMirrors(ctx context.Context) {
 			})
 		}
 		for _, c := range e.connections.All() {
+			if webhook.IsGitProvider(c.Kind) {
+				all.Go(func() { e.runPendingWebhooks(ctx, c) })
+			}
 			if len(c.Repositories) > 0 {
 				all.Go(func() { e.runRedelivery(ctx, c) })
 			}
@@ -138,7 +141,7 @@ const connectionFailureGrace = 15 * time.Minute
 // longer than connectionFailureGrace, or returns "".
 func (e *Engine) failingConnectionProblem(ctx context.Context) string {
 	for _, c := range e.connections.All() {
-		for _, of := range []string{c.Name, webhook.MissedBy(c.Name)} {
+		for _, of := range []string{c.Name, webhook.MissedBy(c.Name), webhook.PendingOf(c.Name)} {
 			s, err := connect.NewMemory(e.mirrorState, of).Status(ctx)
 			if err == nil && s.Owes && time.Since(s.Since) > connectionFailureGrace {
 				return fmt.Sprintf("%s has been failing since %s: %s; see penstock connect list for details", c.Name, s.Since.UTC().Format(time.RFC3339), s.Error)

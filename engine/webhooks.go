@@ -146,6 +146,9 @@ func (w *webhookReceiver) receiveStandard(ctx context.Context, c connect.Connect
 // seconds.
 const forgeLookupTimeout = 3 * time.Second
 
+// forgeReceiveTimeout limits the whole handling of a Git provider's webhook.
+const forgeReceiveTimeout = 30 * time.Second
+
 func (w *webhookReceiver) receiveForge(ctx context.Context, c connect.Connection, r api.Webhook) (any, error) {
 	if r.Header.Get("X-Event-Key") == bitbucketPingEvent {
 		return api.Accepted(0), nil
@@ -160,35 +163,65 @@ func (w *webhookReceiver) receiveForge(ctx context.Context, c connect.Connection
 	if err != nil {
 		return nil, &webhookError{events.CodeInvalid, err.Error()}
 	}
-	w.fetchMissingDetails(ctx, c, &d)
-	list, err := d.Messages(c.Name, time.Now())
+	if d.Test {
+		w.e.saveConnectionStatus(webhook.Received(c.Name), "") // penstock connect is waiting for it
+	}
+	received := time.Now()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), forgeReceiveTimeout) // continue if the provider stops waiting
+	defer cancel()
+	if w.fetchMissingDetails(ctx, c, &d, forgeLookupTimeout) != nil {
+		w.pollIfSourcePushed(d.Events)
+		return api.Accepted(len(d.Events)), webhook.NewPending(w.e.mirrorState, c).Add(ctx, d.ID, webhook.Request{Header: r.Header, Body: r.Body, Received: received})
+	}
+	n, err := w.storeEvents(ctx, c, &d, received)
+	return api.Accepted(n), err
+}
+
+// storeEvents stores the events of a delivery and returns how many there are.
+func (w *webhookReceiver) storeEvents(ctx context.Context, c connect.Connection, d *webhook.Delivery, received time.Time) (int, error) {
+	d.MarkOwnCommits(w.e.defs.Installation())
+	list, err := d.Messages(c.Name, received)
 	if err != nil {
-		return nil, err
+		return 0, err
 	}
 	for _, ev := range list {
 		if err := w.e.svc.Ingest(ctx, c.Name, ev); err != nil {
-			return nil, err
+			return 0, err
 		}
 	}
 	w.pollIfSourcePushed(d.Events)
-	return api.Accepted(len(list)), nil
+	return len(list), nil
 }
 
 // fetchMissingDetails queries the Git provider for what a delivery omits, if the
-// connection has a token.
-func (w *webhookReceiver) fetchMissingDetails(ctx context.Context, c connect.Connection, d *webhook.Delivery) {
-	if c.Secrets[connect.SecretToken] == "" || !d.Incomplete() {
-		return
+// connection has a token. It returns an error only if the delivery should be retried.
+func (w *webhookReceiver) fetchMissingDetails(ctx context.Context, c connect.Connection, d *webhook.Delivery, timeout time.Duration) error {
+	if !d.Incomplete() {
+		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, forgeLookupTimeout)
+	if c.Secrets[connect.SecretToken] == "" {
+		d.SkipLookups("connection " + c.Name + " has no token to fetch missing fields; add one with penstock connect --token")
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	client, err := forge.New(c)
-	if err == nil {
+	if err != nil {
+		d.FailLookups(err)
+	} else {
 		err = webhook.NewSite(c, client).Complete(ctx, d)
 	}
-	if err != nil && w.allowOncePer("complete "+c.Name, 10*time.Minute) {
-		w.e.o.Log.Warn("could not fetch the paths or commit of an event from the Git provider; triggers that read them will reject the event", "connection", c.Name, "delivery", d.ID, "error", err)
+	if err == nil {
+		return nil
 	}
+	retry := d.NeedsRetry(w.e.defs.Current())
+	if w.allowOncePer("complete "+c.Name, 10*time.Minute) {
+		w.e.o.Log.Warn("could not fetch the details of an event from the Git provider", "connection", c.Name, "delivery", d.ID, "retrying", retry, "error", err)
+	}
+	if retry {
+		return err
+	}
+	return nil
 }
 
 // pollIfSourcePushed polls for definitions immediately if one of the events is a

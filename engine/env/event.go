@@ -165,6 +165,10 @@ func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.E
 		what = trig.Schedule.Cron
 	}
 	where := fmt.Sprintf("%s, trigger %d (%s)", name, i+1, what)
+	if skipsOwnCommit(trig, scope) {
+		m.event.Reasons = append(m.event.Reasons, where+": skipped because Penstock made this commit for a deployment")
+		return
+	}
 	if trig.When != nil {
 		in := record.Cut(scopeLookup(scope), trig.When.Program.Refs())
 		ok, err := trig.When.Bool(context.Background(), in)
@@ -199,6 +203,22 @@ func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.E
 	}
 	m.event.Outbox = append(m.event.Outbox, record.Send{To: record.Run, ID: id, Input: record.Input{
 		ID: record.Derive("send", "event", m.publisher, ev.Source, ev.ID, name, i), Kind: record.InStart, By: m.publisher, Start: start}})
+}
+
+// skipsOwnCommit reports whether a trigger ignores an event because it concerns only
+// Penstock's deployment commits, which would otherwise start releases without end. A
+// trigger opts in by reading the field in its condition.
+func skipsOwnCommit(trig *workflows.Trigger, scope map[string]any) bool {
+	path := []string{"event", "data", "customData", "penstockCommit"}
+	var v any = scope
+	for _, name := range path {
+		fields, _ := v.(map[string]any)
+		v = fields[name]
+	}
+	if own, _ := v.(bool); !own {
+		return false
+	}
+	return trig.When == nil || !slices.ContainsFunc(trig.When.Program.Refs(), func(ref []string) bool { return slices.Equal(ref, path) })
 }
 
 // triggerInputs evaluates the inputs of a trigger. An input that reads a field which

@@ -178,10 +178,18 @@ func (g gitHubRequests) MergeWhenReady(ctx context.Context, r *MergeRequest) (bo
 			in["commit_title"], in["commit_message"] = title, text
 		}
 		_, err := g.send(ctx, http.MethodPut, in, "/pulls/%d/merge", r.Number)
-		return true, err
+		if StatusOf(err) == http.StatusMethodNotAllowed && strings.Contains(strings.ToLower(err.Error()), "merge queue") {
+			err = g.mutate(ctx, enqueueMutation, object{"id": r.nodeID, "head": r.head})
+		}
+		return err == nil, err
 	}
-	return true, g.enableAutoMerge(ctx, r, method, title, text)
+	err = g.enableAutoMerge(ctx, r, method, title, text)
+	return err == nil, err
 }
+
+const enqueueMutation = `mutation($id: ID!, $head: GitObjectID) {
+  enqueuePullRequest(input: {pullRequestId: $id, expectedHeadOid: $head}) { clientMutationId }
+}`
 
 const autoMergeMutation = `mutation($id: ID!, $method: PullRequestMergeMethod!, $title: String, $text: String, $head: GitObjectID) {
   enablePullRequestAutoMerge(input: {pullRequestId: $id, mergeMethod: $method, commitHeadline: $title, commitBody: $text, expectedHeadOid: $head}) { clientMutationId }
@@ -193,12 +201,17 @@ func (g gitHubRequests) enableAutoMerge(ctx context.Context, r *MergeRequest, me
 	if title != "" {
 		variables["title"], variables["text"] = title, text
 	}
+	return g.mutate(ctx, autoMergeMutation, variables)
+}
+
+// mutate sends a GraphQL mutation.
+func (g gitHubRequests) mutate(ctx context.Context, mutation string, variables object) error {
 	var answer Payload
 	to := g.root.JoinPath("graphql")
 	if g.root.Path != "/" { // a self-hosted server has its REST API at /api/v3/ and GraphQL at /api/graphql
 		to = g.root.JoinPath("..", "graphql")
 	}
-	_, err := g.Client.send(ctx, http.MethodPost, to, object{"query": autoMergeMutation, "variables": variables}, &answer)
+	_, err := g.Client.send(ctx, http.MethodPost, to, object{"query": mutation, "variables": variables}, &answer)
 	if errs := answer.List("errors"); err == nil && len(errs) > 0 {
 		err = &Refused{fmt.Errorf("GitHub: %s", Line(errs[0].Text("message"), 300))}
 	}
@@ -225,8 +238,10 @@ func (g giteaRequests) MergeWhenReady(ctx context.Context, r *MergeRequest) (boo
 	switch StatusOf(err) {
 	case http.StatusMethodNotAllowed: // Gitea has only just started checking the pull request
 		return false, err
-	case http.StatusConflict: // auto-merge is already scheduled
-		return true, nil
+	case http.StatusConflict: // also returned for a merge conflict or an outdated branch
+		if strings.Contains(err.Error(), "already scheduled") {
+			return true, nil
+		}
 	}
 	return err == nil, err
 }

@@ -241,7 +241,7 @@ func (s *Service) installWebhook(ctx context.Context, c *connect.Connection, rep
 	}
 	checking, cancel := context.WithTimeout(ctx, deliveryCheckTimeout)
 	defer cancel()
-	err = site.Check(checking, repository, hook, secret, s.newDeliveryWaiter(c.Name))
+	err = site.Check(checking, repository, hook, secret, s.newDeliveryWaiter(checking, c.Name))
 	out.Reached, out.Untold = err == nil, errors.Is(err, webhook.ErrUnchecked)
 	if err != nil {
 		out.Problem = err.Error()
@@ -283,12 +283,15 @@ func newWebhookSite(c connect.Connection) (*webhook.Site, string, error) {
 
 // newDeliveryWaiter returns a function that waits for the next delivery from a
 // connection.
-func (s *Service) newDeliveryWaiter(name string) func(context.Context) bool {
-	since := time.Now()
+func (s *Service) newDeliveryWaiter(ctx context.Context, name string) func(context.Context) bool {
 	m := connect.NewMemory(s.o.Mirrors, webhook.Received(name))
+	before, err := m.Status(ctx)
+	if err != nil {
+		before.Since = time.Now()
+	}
 	return func(ctx context.Context) bool {
 		for ctx.Err() == nil {
-			if last, err := m.Status(ctx); err == nil && last.Since.After(since.Add(-webhook.Grain)) {
+			if last, err := m.Status(ctx); err == nil && last.Since.After(before.Since) {
 				return true
 			}
 			repeat.Pause(ctx, 200*time.Millisecond)
@@ -317,7 +320,7 @@ func (s *Service) connectionView(ctx context.Context, c connect.Connection) even
 	}
 	received, _ := connect.NewMemory(s.o.Mirrors, webhook.Received(c.Name)).Status(ctx)
 	v.ReceivedAt = received.Since
-	for _, of := range []struct{ what, memory string }{{"receive", webhook.Refused(c.Name)}, {"missed", webhook.MissedBy(c.Name)}, {"show", c.Name}} {
+	for _, of := range []struct{ what, memory string }{{"receive", webhook.Refused(c.Name)}, {"missed", webhook.MissedBy(c.Name)}, {"missed", webhook.PendingOf(c.Name)}, {"show", c.Name}} {
 		status, err := connect.NewMemory(s.o.Mirrors, of.memory).Status(ctx)
 		if err != nil {
 			status.Error = "cannot read its status: " + err.Error()

@@ -167,7 +167,7 @@ func (p *proposal) reconcile(ctx context.Context) (done bool, err error) {
 	}
 	if r == nil {
 		title, text, _ := strings.Cut(p.commitMessage(p.record), "\n\n")
-		if p.number, err = p.requests.Open(ctx, forgeapi.MergeRequest{Title: title, Text: requestDescription(text), From: p.sourceBranch, Into: p.branch.Name}); err != nil {
+		if p.number, err = p.requests.Open(ctx, forgeapi.MergeRequest{Title: title + " " + forgeapi.TitleTag(p.record.Installation), Text: requestDescription(text), From: p.sourceBranch, Into: p.branch.Name}); err != nil {
 			if p.number, _ = p.requests.Find(ctx, p.sourceBranch, p.since); p.number == 0 { // Open may have succeeded and only lost its response
 				return false, err
 			}

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 func TestMergeRequest_Deploy(t *testing.T) {
 	f := newFakeGitHub(t)
 	f.onPoll = func(p *pull) {
-		if p.title != "Deploy shop@sha256:111111111111 to production" || !strings.HasPrefix(p.text, "https://penstock.acme.example/runs/run-1\n") || !strings.Contains(p.text, "\nPenstock-Run: run-1\n") {
+		if !strings.HasPrefix(p.title, "Deploy shop@sha256:111111111111 to production [penstock ") || !strings.HasPrefix(p.text, "https://penstock.acme.example/runs/run-1\n") || !strings.Contains(p.text, "\nPenstock-Run: run-1\n") {
 			t.Errorf("%s\n%s", p.title, p.text)
 		}
 		f.merge(p, "--squash")
@@ -86,7 +86,7 @@ func TestMergeRequest_FailedLiveCheckReverts(t *testing.T) {
 	if r := f.do(ctx, job); r.Outcome != events.TimedOut || !undone(r) || f.git("rev-parse", "main:"+file) != before {
 		t.Errorf("%s %+v\n%s", r.Outcome, r.Error, f.git("log", "main"))
 	}
-	if f.wantCleanedUp(2); f.pulls[1].title != "Revert shop@sha256:222222222222 in production" {
+	if f.wantCleanedUp(2); !strings.HasPrefix(f.pulls[1].title, "Revert shop@sha256:222222222222 in production [penstock ") {
 		t.Error(f.pulls[1].title)
 	}
 }

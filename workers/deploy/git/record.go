@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/forgeapi"
 	"github.com/penstock-cd/penstock/workers/deploy/internal/driver"
 )
 
@@ -36,7 +37,7 @@ const revertsNothing = "nothing"
 const (
 	trailerEnvironment = "Penstock-Environment"
 	trailerRun         = "Penstock-Run"
-	trailerTask        = "Penstock-Task"
+	trailerTask        = forgeapi.TaskTrailer
 	trailerArtifact    = "Penstock-Artifact"
 	trailerWas         = "Penstock-Replaces"
 	trailerNow         = "Penstock-Value"

@@ -24,7 +24,7 @@ func (b bitbucketCloud) setCommitStatus(ctx context.Context, at commitRef, r *ru
 	if len(key) > maxCloudStatusKey {
 		key = key[:maxCloudStatusKey-9] + fmt.Sprintf("-%x", sha256.Sum256([]byte(key)))[:9]
 	}
-	return b.doInRepo(ctx, at, http.MethodPost, jsonObject{"key": key, "name": r.statusName, "state": cloudStatusStates[r.phase], "description": forgeapi.Line(r.reason, maxBitbucketDescription),
+	return b.doInRepo(ctx, at, http.MethodPost, jsonObject{"key": key, "name": r.statusName, "state": cloudStatusStates[r.phase], "description": descriptionText(r.reason, maxBitbucketDescription),
 		"url": cmp.Or(r.link, "https://bitbucket.org/"+at.Path+"/commits/"+at.SHA)}, nil, "commit/%s/statuses/build", at.SHA)
 }
 
@@ -63,14 +63,14 @@ func (b bitbucketDataCenter) targetURL(at commitRef, r *runReport) string {
 
 func (b bitbucketDataCenter) setCommitStatus(ctx context.Context, at commitRef, r *runReport) error {
 	return b.doInRepo(ctx, at, http.MethodPost, jsonObject{"key": r.statusName, "name": r.statusName,
-		"state": dataCenterStatusStates[r.phase], "description": forgeapi.Line(r.reason, maxBitbucketDescription), "url": b.targetURL(at, r)}, nil, "commits/%s/builds", at.SHA)
+		"state": dataCenterStatusStates[r.phase], "description": descriptionText(r.reason, maxBitbucketDescription), "url": b.targetURL(at, r)}, nil, "commits/%s/builds", at.SHA)
 }
 
 // updateDeployment is idempotent, because Bitbucket identifies deployments by key,
 // environment and sequence number, which all come from the run.
 func (b bitbucketDataCenter) updateDeployment(ctx context.Context, at commitRef, r *runReport, p *deploymentState) error {
 	return b.doInRepo(ctx, at, http.MethodPost, jsonObject{
-		"key": r.statusName, "deploymentSequenceNumber": r.started.UnixMilli(), "displayName": forgeapi.Line(r.title, maxBitbucketDescription), "description": forgeapi.Line(r.reason, maxBitbucketDescription),
+		"key": r.statusName, "deploymentSequenceNumber": r.started.UnixMilli(), "displayName": descriptionText(r.title, maxBitbucketDescription), "description": descriptionText(r.reason, maxBitbucketDescription),
 		"environment": jsonObject{"key": p.Name, "displayName": p.Name, "url": p.URL}.omitEmpty(), "state": dataCenterDeploymentStates[p.Phase], "url": b.targetURL(at, r)}, nil,
 		"commits/%s/deployments", at.SHA)
 }

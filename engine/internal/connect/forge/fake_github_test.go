@@ -63,6 +63,9 @@ func redirectToNewName(r *http.Request) redirectResponse {
 	return redirectResponse("/api/v3/repos/acme/checkout/" + r.PathValue("rest") + "?" + r.URL.RawQuery)
 }
 
+// rejectedText stands for text that a provider rejects for a reason Penstock cannot predict.
+const rejectedText = "unacceptable"
+
 // registerGitHubRoutes registers the routes that GitHub and Gitea have in common.
 func registerGitHubRoutes(f *fakeForge, handle func(string, func(*http.Request, jsonMap) (int, any))) {
 	handle("POST /repos/acme/checkout/statuses/{sha}", func(r *http.Request, in jsonMap) (int, any) {
@@ -76,6 +79,8 @@ func registerGitHubRoutes(f *fakeForge, handle func(string, func(*http.Request, 
 			return wrong("state", "state is not included in the list")
 		case tooLong(in, "description", 140):
 			return wrong("description", "description is too long (maximum is 140 characters)")
+		case strings.ContainsFunc(stringField(in, "description"), func(r rune) bool { return r > 0xFFFF }), strings.Contains(stringField(in, "description"), rejectedText):
+			return wrong("description", "description is invalid")
 		case in["target_url"] == "":
 			return wrong("target_url", "target_url must use http(s) scheme")
 		case f.statusCount > 1000:

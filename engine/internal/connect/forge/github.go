@@ -15,7 +15,7 @@ const maxGitHubDescription = 140 // in characters
 
 func (g gitHub) setCommitStatus(ctx context.Context, at commitRef, r *runReport) error {
 	return g.doInRepo(ctx, at, http.MethodPost, jsonObject{
-		"state": gitHubStatusStates[r.phase], "context": r.statusName, "description": forgeapi.Line(r.reason, maxGitHubDescription), "target_url": r.link}.omitEmpty(), nil, "statuses/%s", at.SHA)
+		"state": gitHubStatusStates[r.phase], "context": r.statusName, "description": descriptionText(r.reason, maxGitHubDescription), "target_url": r.link}.omitEmpty(), nil, "statuses/%s", at.SHA)
 }
 
 func (g gitHub) updateDeployment(ctx context.Context, at commitRef, r *runReport, p *deploymentState) error {
@@ -26,7 +26,7 @@ func (g gitHub) updateDeployment(ctx context.Context, at commitRef, r *runReport
 		}
 	}
 	return g.doInRepo(ctx, at, http.MethodPost, jsonObject{
-		"state": gitHubDeploymentStates[p.Phase], "description": forgeapi.Line(r.reason, maxGitHubDescription), "log_url": r.link, "environment_url": p.URL}.omitEmpty(), nil, "deployments/%d/statuses", p.ID)
+		"state": gitHubDeploymentStates[p.Phase], "description": descriptionText(r.reason, maxGitHubDescription), "log_url": r.link, "environment_url": p.URL}.omitEmpty(), nil, "deployments/%d/statuses", p.ID)
 }
 
 // findOrCreateDeployment returns the ID of the run's deployment, creating it if
@@ -44,7 +44,7 @@ func (g gitHub) findOrCreateDeployment(ctx context.Context, at commitRef, r *run
 	}
 	var created forgeapi.Payload
 	err = g.doInRepo(ctx, at, http.MethodPost, jsonObject{
-		"ref": at.SHA, "environment": p.Name, "description": forgeapi.Line(r.title, maxGitHubDescription), "payload": jsonObject{"run": r.runID},
+		"ref": at.SHA, "environment": p.Name, "description": descriptionText(r.title, maxGitHubDescription), "payload": jsonObject{"run": r.runID},
 		"auto_merge": false, "required_contexts": []string{}}, &created, "deployments") // by default, GitHub merges the default branch and requires passing statuses
 	return created.Int("id"), err
 }

@@ -20,9 +20,9 @@ const maxGitLabDescription = 255 // in characters
 // went to. Otherwise GitLab would add later statuses to a newer pipeline of the same
 // commit, and the old pipeline would run forever.
 func (g gitLab) setCommitStatus(ctx context.Context, at commitRef, r *runReport) error {
-	in := jsonObject{"state": gitLabStatusStates[r.phase], "name": r.statusName, "description": forgeapi.Line(r.reason, maxGitLabDescription), "target_url": r.link}
+	in := jsonObject{"state": gitLabStatusStates[r.phase], "name": r.statusName, "description": descriptionText(r.reason, maxGitLabDescription), "target_url": r.link}
 	if !r.phase.isFinal() { // GitLab keeps the description until the state changes, so the reason could go stale
-		in["description"] = forgeapi.Line(r.title, maxGitLabDescription)
+		in["description"] = descriptionText(r.title, maxGitLabDescription)
 	}
 	if r.previousPipelineID != 0 {
 		in["pipeline_id"] = r.previousPipelineID

@@ -210,7 +210,7 @@ func (m *Mirror) publishStatus(ctx context.Context, s *publishedState, r *runRep
 	case same && !r.phase.isFinal() && time.Now().Before(due):
 		return due, nil
 	}
-	err = m.provider.setCommitStatus(ctx, *s.At, r)
+	err = sendWithTextFallback(r, func(r *runReport) error { return m.provider.setCommitStatus(ctx, *s.At, r) })
 	if _, refused := errors.AsType[*connect.Refused](err); err != nil && !refused {
 		return retryAt, err
 	}
@@ -225,7 +225,7 @@ func (m *Mirror) publishDeployments(ctx context.Context, s *publishedState, r *r
 		if p.Phase == p.Told || p.Told == "" && (p.Phase == phaseCanceled || p.Phase == phaseRolledBack) {
 			continue
 		}
-		err := m.provider.updateDeployment(ctx, *s.At, r, p)
+		err := sendWithTextFallback(r, func(r *runReport) error { return m.provider.updateDeployment(ctx, *s.At, r, p) })
 		if _, refused := errors.AsType[*connect.Refused](err); err != nil && !refused {
 			return err
 		}

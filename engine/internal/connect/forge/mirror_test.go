@@ -411,3 +411,13 @@ func TestEscapeMarkdown(t *testing.T) {
 		}
 	}
 }
+
+func TestMirror_FinalStatusSurvivesRejectedText(t *testing.T) {
+	for reason, want := range map[string]string{"Not today 🐛": "Not today", "Not " + rejectedText: ""} {
+		f := newFakeGitHub(t)
+		newMirroredRun(t, connect.GitHub, f).finish(events.Rejected, reason)
+		if !slices.Contains(f.published, strings.TrimSpace("penstock/release failure: "+want)) {
+			t.Errorf("%s: published %q", reason, f.published)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package forge
 import (
 	"cmp"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -122,4 +123,30 @@ func escapeMarkdown(text string) string {
 		}
 	}
 	return b.String()
+}
+
+// descriptionText returns s as the description of a status or deployment: one line of at
+// most n characters. It omits characters above U+FFFF, such as most emoji, because GitHub
+// and servers with older MySQL databases reject them.
+func descriptionText(s string, n int) string {
+	return forgeapi.Line(strings.Map(func(r rune) rune {
+		if r > 0xFFFF {
+			return -1
+		}
+		return r
+	}, s), n)
+}
+
+// sendWithTextFallback calls send with r. If the provider rejects the content, it calls
+// send again without the descriptions, so that the state is still published.
+func sendWithTextFallback(r *runReport, send func(*runReport) error) error {
+	err := send(r)
+	if status := forgeapi.StatusOf(err); status != http.StatusBadRequest && status != http.StatusUnprocessableEntity {
+		return err
+	}
+	plain := *r
+	plain.reason, plain.title = "", ""
+	err = send(&plain)
+	r.pipelineID = plain.pipelineID
+	return err
 }

@@ -66,6 +66,9 @@ func cloudRefEvents(e Event, change forgeapi.Payload) []Event {
 	if is != nil {
 		after = is.Text("target.hash")
 		e.Commit, e.Title, e.Link = after, is.Text("target.message"), change.Text("links.html.href")
+		if !change.Is("truncated") && !change.Is("forced") {
+			e.messages = commitMessages(change.List("commits"))
+		}
 		if from, err := mail.ParseAddress(is.Text("target.author.raw")); err == nil {
 			e.Author = from.Address
 		}
@@ -90,7 +93,7 @@ func parseCloudPullRequest(p forgeapi.Payload, event string) []Event {
 	e.Subject = strconv.FormatInt(e.Number, 10)
 	e.Branch, e.From, e.Commit = c.Text("destination.branch.name"), c.Text("source.branch.name"), c.Text("source.commit.hash")
 	e.Fork = isFork(c.Text("source.repository.full_name"), e.Repository)
-	e.missing.change = e.Number
+	e.missing.change, e.messages = e.Number, []string{e.Title}
 	switch what := strings.TrimPrefix(event, "pullrequest:"); what {
 	case "comment_created":
 		e.Text, e.Link, e.At = p.Text("comment.content.raw"), cmp.Or(p.Text("comment.links.html.href"), e.Link), parseTime(p.Text("comment.created_on"))
@@ -127,6 +130,7 @@ func parseCloudStatus(p forgeapi.Payload, _ string) []Event {
 	e := cloudEvent(p)
 	// The status of a pull request has its source branch as refname, even for a fork.
 	e.Commit, e.From, e.missing.runBranch = path.Base(s.Text("links.commit.href")), s.Text("refname"), s.Text("refname")
+	e.missing.message = true
 	e.Type, e.ID = cloudRuns[state], fmt.Sprintf("status/%s/%s/%s", e.Commit, key, state)
 	e.run = &ciRun{Name: cmp.Or(s.Text("name"), key), URI: s.Text("url"), Outcome: cloudOutcomes[state]}
 	e.Subject, e.Title, e.Link, e.At = key, s.Text("name"), s.Text("url"), parseTime(s.Text("updated_on"))
@@ -157,6 +161,9 @@ func centerPage(of forgeapi.Payload) string {
 	return ""
 }
 
+// maxDataCenterCommits is how many commits of a push Bitbucket Data Center lists.
+const maxDataCenterCommits = 5
+
 func parseDataCenterPush(p forgeapi.Payload, _ string) (all []Event) {
 	for _, c := range p.List("changes") {
 		e, before, after := centerEvent(p, p.In("repository")), c.Text("fromHash"), c.Text("toHash")
@@ -166,6 +173,9 @@ func parseDataCenterPush(p forgeapi.Payload, _ string) (all []Event) {
 		e.Commit = after
 		if p.Text("toCommit.id") == after {
 			e.Title, e.Author = p.Text("toCommit.message"), p.Text("toCommit.author.emailAddress")
+			if commits := p.List("commits"); len(commits) < maxDataCenterCommits {
+				e.messages = commitMessages(commits)
+			}
 		}
 		if !isZeroCommit(before) {
 			e.missing = missing{from: before, to: after}
@@ -192,7 +202,7 @@ func parseDataCenterPullRequest(p forgeapi.Payload, event string) []Event {
 	if source := c.In("fromRef.repository"); source != nil {
 		e.Fork = isFork(centerName(source), e.Repository)
 	}
-	e.missing.change = e.Number
+	e.missing.change, e.messages = e.Number, []string{e.Title}
 	switch what := strings.TrimPrefix(event, "pr:"); what {
 	case "comment:added":
 		e.Text, e.missing = p.Text("comment.text"), missing{}

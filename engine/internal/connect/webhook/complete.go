@@ -25,8 +25,20 @@ func (s *Site) Complete(ctx context.Context, d *Delivery) error {
 	var errs []error
 	for i := range d.Events {
 		e := &d.Events[i]
-		for _, ask := range []func(context.Context, *Event) error{s.findCommit, s.checkTagUnmoved, s.findHead, s.findPaths, s.findDefaultBranch, s.confirmRunBranch} {
-			if err := ask(ctx, e); err != nil {
+		for _, lookup := range []struct {
+			field string
+			find  func(context.Context, *Event) error
+		}{
+			{"", s.findCommit},
+			{"", s.checkTagUnmoved},
+			{"", s.findHead},
+			{"", s.confirmRunBranch},
+			{"", s.findMessage},
+			{"paths", s.findPaths},
+			{"defaultBranch", s.findDefaultBranch},
+		} {
+			if err := lookup.find(ctx, e); err != nil {
+				e.failed, e.Incomplete = append(e.failed, lookupError{lookup.field, err}), forgeapi.Line(err.Error(), maxTitle)
 				errs = append(errs, fmt.Errorf("%s: %w", e.Repository, err))
 			}
 		}

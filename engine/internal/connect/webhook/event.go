@@ -67,6 +67,9 @@ type Custom struct {
 	OpenedBy      string `json:"openedBy,omitempty"`      // login of the user who opened the merge request
 	OpenedByID    string `json:"openedById,omitempty"`    // account of OpenedBy
 	CommitUnknown string `json:"commitUnknown,omitempty"` // why Commit is withheld
+
+	PenstockCommit bool   `json:"penstockCommit,omitempty"` // the event concerns only this installation's deployment commits
+	Incomplete     string `json:"incomplete,omitempty"`     // why fields that must be fetched are missing
 }
 
 // Event is a provider-independent event from a Git provider.
@@ -80,6 +83,9 @@ type Event struct {
 
 	run     *ciRun
 	missing missing
+
+	messages []string      // messages of all commits that the event concerns; nil if unknown
+	failed   []lookupError // queries of Complete that failed
 }
 
 // missing describes the fields that the provider did not send and that can be
@@ -93,6 +99,7 @@ type missing struct {
 
 	defaultBranch bool   // the repository's default branch must be fetched
 	runBranch     string // branch that a CI run claims, which must contain its commit
+	message       bool   // the commit's message must be fetched
 }
 
 // ciRun is the CDEvents subject content of a CI pipeline run.

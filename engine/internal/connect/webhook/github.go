@@ -64,8 +64,9 @@ func parseGitHubPush(p forgeapi.Payload, _ string) []Event {
 	for _, c := range commits {
 		e.Paths = withFiles(e.Paths, c)
 	}
-	if len(commits) >= 2048 || int(p.Int("total_commits")) > len(commits) || p.Is("forced") { // the file list is incomplete if commits were omitted, or removed by a force push
-		e.Paths = nil
+	e.messages = commitMessages(commits)
+	if len(commits) >= 2048 || int(p.Int("total_commits")) > len(commits) || p.Is("forced") { // the lists are incomplete if commits were omitted, or removed by a force push
+		e.Paths, e.messages = nil, nil
 	}
 	if e.Paths == nil && !isZeroCommit(before) {
 		e.missing = missing{from: before, to: after}
@@ -111,6 +112,9 @@ func hubChange(p forgeapi.Payload) Event {
 	e.Subject = strconv.FormatInt(e.Number, 10)
 	e.Branch, e.From, e.Commit = cmp.Or(c.Text("base.ref"), c.Text("base_branch")), cmp.Or(c.Text("head.ref"), c.Text("head_branch")), c.Text("head.sha") // Gogs uses base_branch and head_branch
 	e.Fork = hubFork(c, e.Repository)
+	if c.Int("commits") <= 1 { // Penstock's pull requests have one commit
+		e.messages = []string{e.Title}
+	}
 	e.missing = missing{change: e.Number, files: int(c.Int("changed_files"))}
 	return e
 }
@@ -176,6 +180,7 @@ func parseGitHubRelease(p forgeapi.Payload, _ string) []Event {
 	list := releaseEvents(p)
 	for i := range list {
 		list[i].ID = "release/" + digest(numericID(r.Int("id")), r.Text("tag_name"), r.Text("published_at"), strconv.FormatBool(r.Is("prerelease")))
+		list[i].preferTime(r.Text("updated_at")) // a promotion can be long after the publication
 	}
 	return list
 }

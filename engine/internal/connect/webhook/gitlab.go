@@ -29,8 +29,9 @@ func parseGitLabPush(p forgeapi.Payload, _ string) []Event {
 			e.Title, e.Author = c.Text("message"), c.Text("author.email")
 		}
 	}
+	e.messages = commitMessages(commits)
 	if int(p.Int("total_commits_count")) > len(commits) {
-		e.Paths = nil
+		e.Paths, e.messages = nil, nil
 	}
 	if !isZeroCommit(before) { // GitLab does not mark a force push, whose removed commits also change files
 		e.Paths, e.missing = nil, missing{from: before, to: after}
@@ -45,7 +46,7 @@ func labChange(p, c forgeapi.Payload) Event {
 	e.Subject = strconv.FormatInt(e.Number, 10)
 	e.Branch, e.From, e.Fork = c.Text("target_branch"), c.Text("source_branch"), fromFork(c)
 	e.Commit, e.Author = c.Text("last_commit.id"), c.Text("last_commit.author.email")
-	e.missing = missing{change: e.Number}
+	e.missing, e.messages = missing{change: e.Number}, []string{e.Title, c.Text("last_commit.message")}
 	return e
 }
 
@@ -132,6 +133,7 @@ func parseGitLabPipeline(p forgeapi.Payload, _ string) []Event {
 	e.run = &ciRun{Name: cmp.Or(r.Text("name"), "pipeline"), URI: cmp.Or(r.Text("url"), fmt.Sprintf("%s/-/pipelines/%d", e.Page, id)), Outcome: labOutcomes[status]}
 	e.Subject, e.Commit, e.Link, e.At = strconv.FormatInt(id, 10), r.Text("sha"), e.run.URI, parseTime(cmp.Or(r.Text("finished_at"), r.Text("created_at")))
 	e.Title, e.Author, e.Cause = p.Text("commit.message"), p.Text("commit.author.email"), runCause(r.Text("source"))
+	e.messages = []string{e.Title}
 	switch ref, change := r.Text("ref"), p.In("merge_request"); {
 	case change != nil || e.Cause == causeMergeRequest: // ref is the source branch, which a fork can name freely
 		e.Cause, e.From, e.Number, e.Fork = causeMergeRequest, cmp.Or(change.Text("source_branch"), ref), change.Int("iid"), fromFork(change)

@@ -88,6 +88,9 @@ func (s *Site) Install(ctx context.Context, repository, address, secret string) 
 	if err != nil {
 		return Hook{}, err
 	}
+	if s.kind == connect.Gitea {
+		return s.replaceHooks(ctx, repository, old, s.hookRequest(address, secret))
+	}
 	keep := -1
 	for i, h := range old {
 		if keep < 0 && h.Disabled == "" && !strings.Contains(h.Address, "?") {
@@ -101,13 +104,28 @@ func (s *Site) Install(ctx context.Context, repository, address, secret string) 
 	method, path := http.MethodPost, s.hooks(repository)
 	if keep >= 0 {
 		method, path = http.MethodPut, path+"/"+url.PathEscape(old[keep].ID)
-		if s.kind == connect.GitHub || s.kind == connect.Gitea {
+		if s.kind == connect.GitHub {
 			method = http.MethodPatch
 		}
 	}
 	var made forgeapi.Payload
 	if err := s.api.Do(ctx, method, path, s.hookRequest(address, secret), &made); err != nil {
 		return Hook{}, err
+	}
+	return hookOf(made), nil
+}
+
+// replaceHooks creates a webhook and then removes the old ones, so that no event is missed
+// in between. Gitea needs this because it ignores the secret when a webhook is updated.
+func (s *Site) replaceHooks(ctx context.Context, repository string, old []Hook, request object) (Hook, error) {
+	var made forgeapi.Payload
+	if err := s.api.Do(ctx, http.MethodPost, s.hooks(repository), request, &made); err != nil {
+		return Hook{}, err
+	}
+	for _, h := range old {
+		if err := s.remove(ctx, repository, h.ID); err != nil {
+			return Hook{}, err
+		}
 	}
 	return hookOf(made), nil
 }
@@ -168,7 +186,7 @@ func Form(kind string) []Entry {
 	case connect.GitLab:
 		return []Entry{{"Trigger", "Push events, Tag push events, Comments, Merge request events, Pipeline events, Releases events"}}
 	case connect.Gitea:
-		return []Entry{{"Type", "Gitea, Forgejo or Gogs"}, {"POST content type", "application/json"},
+		return []Entry{{"Type", "Gitea or Forgejo"}, {"POST content type", "application/json"},
 			{"Trigger on", "Push, Delete, Pull request with its comments, reviews and synchronizations, Issue comment, Release, Workflow run"}}
 	case connect.Bitbucket:
 		return []Entry{{"Triggers", "Push, Build status created and updated, and all pull request events"}}

@@ -248,3 +248,12 @@ func TestMissed_GitLab(t *testing.T) {
 		t.Errorf("sent %d, lost %d, %v; asked %q", sent, lost, err, a.requests)
 	}
 }
+
+func TestInstall_ReplacesGiteaHook(t *testing.T) {
+	const address, at = "https://penstock.acme.example/v1/webhooks/gitea", "repos/acme/shop/hooks"
+	s, a := newFakeSite(connect.Gitea, "https://git.acme.example", map[string]string{
+		"GET " + at: `[{"id":6,"config":{"url":"` + address + `"}}]`, "POST " + at: `{"id":7}`, "DELETE " + at + "/6": ""})
+	if h, err := s.Install(t.Context(), "acme/shop", address, "new"); err != nil || h.ID != "7" || len(a.requests) != 3 || a.requests[2] != "DELETE "+at+"/6" {
+		t.Errorf("%+v, %v; requests %q", h, err, a.requests)
+	}
+}

@@ -27,6 +27,7 @@ import (
 type Delivery struct {
 	ID     string // identifies the request; redeliveries keep the same ID
 	Events []Event
+	Test   bool // a push that moves no ref, which is how Gitea tests a webhook
 }
 
 // Read parses a request whose signature has been verified. An irrelevant request,
@@ -46,7 +47,7 @@ func Read(kind string, header http.Header, body []byte) (Delivery, error) {
 	}
 	identity := []string{event}
 	if kind == connect.GitLab {
-		identity = append(identity, header.Get("X-Gitlab-Event-UUID")) // GitLab sends no delivery ID before 17.4
+		identity = append(identity, header.Get(gitLabEventHeader)) // GitLab sends no delivery ID before 17.4
 	}
 	d := Delivery{ID: cmp.Or(firstHeader(header, from.ids), digest(append(identity, string(body))...))}
 	read := from.reader(event)
@@ -57,6 +58,7 @@ func Read(kind string, header http.Header, body []byte) (Delivery, error) {
 	if err := json.Unmarshal(body, &p); err != nil {
 		return d, fmt.Errorf("the body is not a valid %q event: %w", event, err)
 	}
+	d.Test = p.Text("after") != "" && p.Text("before") == p.Text("after")
 	for _, e := range read(p, event) {
 		e.missing.defaultBranch = kind == connect.Bitbucket && e.DefaultBranch == "" && e.Type != CommentCreated
 		if e.Forge = kind; !strings.HasPrefix(e.Text, ownComment) {
@@ -66,6 +68,8 @@ func Read(kind string, header http.Header, body []byte) (Delivery, error) {
 	}
 	return d, nil
 }
+
+const gitLabEventHeader = "X-Gitlab-Event-UUID"
 
 // parseFunc converts the payload of a supported webhook to events.
 type parseFunc func(p forgeapi.Payload, event string) []Event
@@ -79,9 +83,15 @@ var senders = map[string]struct {
 	reader      func(event string) parseFunc
 }{
 	connect.GitHub:    {"GitHub", []string{"X-GitHub-Event"}, []string{"X-GitHub-Delivery"}, func(event string) parseFunc { return gitHubEvents[event] }},
-	connect.Gitea:     {"Gitea, Forgejo and Gogs", []string{"X-Gitea-Event", "X-Forgejo-Event", "X-Gogs-Event"}, nil, func(event string) parseFunc { return giteaEvents[event] }},
+	connect.Gitea:     {"Gitea and Forgejo", []string{"X-Gitea-Event", "X-Forgejo-Event", "X-Gogs-Event"}, nil, func(event string) parseFunc { return giteaEvents[event] }},
 	connect.GitLab:    {"GitLab", []string{"X-Gitlab-Event"}, []string{"Idempotency-Key", "Webhook-Id"}, func(event string) parseFunc { return gitLabEvents[event] }},
 	connect.Bitbucket: {"Bitbucket", []string{"X-Event-Key"}, []string{"X-Request-UUID"}, bitbucketParser},
+}
+
+// IsGitProvider reports whether Read supports a kind of connection.
+func IsGitProvider(kind string) bool {
+	_, ok := senders[kind]
+	return ok
 }
 
 // firstHeader returns the value of the first of the named headers that is set.

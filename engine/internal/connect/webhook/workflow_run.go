@@ -59,6 +59,7 @@ func parseGitHubWorkflowRun(p forgeapi.Payload, _ string) []Event {
 		return nil
 	}
 	r := p.In("workflow_run")
+	e.messages = []string{r.Text("head_commit.message")}
 	e.Fork = isFork(r.Text("head_repository.full_name"), e.Repository)
 	switch ref := r.Text("head_branch"); {
 	case e.Cause == causeMergeRequest:
@@ -84,6 +85,7 @@ func parseGiteaWorkflowRun(p forgeapi.Payload, _ string) []Event {
 		return nil
 	}
 	r := p.In("workflow_run")
+	e.missing.message = true
 	if e.Type == RunFinished {
 		e.preferTime(r.Text("completed_at"))
 	}
