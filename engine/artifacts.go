@@ -52,7 +52,7 @@ func (e *Engine) neededArtifacts(ctx context.Context) (map[string]bool, error) {
 			if h.Busy || h.Old {
 				add(entry.Data)
 			}
-		case record.Page, record.Marks: // old history and bad-artifact marks do not prevent an artifact's deletion
+		case record.Page, record.Marks, record.Author: // old history and bad-artifact marks do not prevent an artifact's deletion
 		default:
 			add(entry.Data)
 		}

@@ -586,7 +586,7 @@ func (e *Engine) leaveCluster(release func()) {
 // routeEvents routes incoming events until ctx is done.
 func (e *Engine) routeEvents(ctx context.Context) {
 	err := intake.Run(ctx, intake.Options{Ingress: e.js.ext, Marks: e.kv, Owner: e.peers, Listening: e.runsListeningFor, Lost: e.reportIngressLoss,
-		Admit: e.broker.AdmitEvent, Log: e.o.Log})
+		Admit: e.broker.AdmitEvent, AddSender: e.svc.AddSender, Log: e.o.Log})
 	if err != nil {
 		e.o.Log.Error("stopped reading incoming events", "error", err)
 	}
@@ -618,7 +618,7 @@ func (e *Engine) isRunFinished(ctx context.Context, id string) (bool, error) {
 
 func (e *Engine) serveHTTP(ctx context.Context) error {
 	pages := console.New(console.Options{Service: e.svc, Authenticate: e.broker.AuthenticateToken, SignIn: e.svc.SignIn, Login: e.svc.Login, LoginCommand: e.svc.LoginCommand, OIDC: e.o.OIDC, URL: e.o.URL, Version: e.o.Version, Log: e.o.Log})
-	srv := &http.Server{Handler: api.New(api.Options{Service: e.svc, Authenticate: e.broker.AuthenticateToken, WhyNot: e.broker.WhyNot, Console: pages, URL: e.o.URL,
+	srv := &http.Server{Handler: api.New(api.Options{Service: e.svc, Authenticate: e.broker.AuthenticateToken, WhyNot: e.broker.WhyNot, LoginCI: e.svc.LoginCI, Console: pages, URL: e.o.URL,
 		Stats: e.collectStats, PushSecret: e.o.WebhookSecret, Pushed: e.pollSourcesNow, Webhooks: newWebhookReceiver(e), Flags: e.flags, Tickets: e.broker, Backup: e.streamBackup, Version: e.o.Version, Log: e.o.Log}), ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return ctx }}
 	go func() {
 		<-ctx.Done()

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"log/slog"
@@ -47,7 +48,7 @@ func (e *Engine) triggerTraceParent(ctx context.Context, run *events.RunView) st
 	if !ok {
 		publisher = intake.PersonPrefix + run.RequestedBy
 	}
-	list, err := e.log.History(ctx, events.LogSubject(record.Event, record.Derive("event", publisher, run.Cause.Source, run.Cause.ID)))
+	list, err := e.log.History(ctx, events.LogSubject(record.Event, record.Derive("event", cmp.Or(run.Cause.Connection, publisher), run.Cause.Source, run.Cause.ID)))
 	if err != nil || len(list) == 0 {
 		return ""
 	}

@@ -200,6 +200,9 @@ type Cause struct {
 	Type   string `json:"type"`
 	// Depth is the number of runs in the chain of emitted events that led to this event.
 	Depth int `json:"depth,omitempty"`
+	// Connection is the connection that delivered a comment command, whose run is requested
+	// by the commenter.
+	Connection string `json:"connection,omitempty"`
 }
 
 // DecodeHappening decodes the data of an event that Penstock emitted.

@@ -16,19 +16,19 @@ import (
 func (k *docChecker) checkQuorum(w *Workflow, path string, a *Approval) {
 	limited := map[string][]string{} // eligible users by role
 	seats := map[string]int{}
-	problemsBefore := len(k.problems)
+	problemsBefore, mayApprove := len(k.problems), k.approversOf(w, a)
 	for i, seat := range a.Quorum {
 		at := indexPath(path+".quorum", i)
 		if seat.Role == "" || !k.requireKnownName(at+".role", refRole, seat.Role, k.roleNames()) || seat.Role == AdministratorR {
 			continue
 		}
 		if k.catalog.HeldByGroups(seat.Role) {
-			if k.catalog.hasPermissions() && !k.catalog.Allows([]string{seat.Role}, ActRunApprove, w.Metadata.Name) && len(k.eligibleApprovers(w, seat.Role)) < seat.Count {
+			if k.catalog.hasPermissions() && !mayApprove([]string{seat.Role}) && len(k.eligibleApprovers(mayApprove, seat.Role)) < seat.Count {
 				k.errorAtValue(at+".role", "may-not-approve", "give the role run.approve under permissions", "role %q is not allowed to approve runs of %s", seat.Role, w.Metadata.Name)
 			}
 			continue
 		}
-		holders, people := k.withoutExcluded(k.catalog.Holders(seat.Role), a), k.withoutExcluded(k.eligibleApprovers(w, seat.Role), a)
+		holders, people := k.withoutExcluded(k.catalog.Holders(seat.Role), a), k.withoutExcluded(k.eligibleApprovers(mayApprove, seat.Role), a)
 		if len(people) < seat.Count {
 			if len(holders) >= seat.Count {
 				k.errorAtValue(at+".role", "may-not-approve", "give the role run.approve under permissions", "role %q is not allowed to approve runs of %s", seat.Role, w.Metadata.Name)
@@ -55,7 +55,7 @@ func (k *docChecker) checkQuorum(w *Workflow, path string, a *Approval) {
 		return
 	}
 	if len(k.problems) == problemsBefore {
-		k.warnQuorumNeedsGroups(w, path, a)
+		k.warnQuorumNeedsGroups(mayApprove, path, a)
 	}
 	k.warnNoSpareApprover(path, a, limited, seats)
 }
@@ -70,10 +70,10 @@ func (k *docChecker) withoutExcluded(people []string, a *Approval) []string {
 // warnQuorumNeedsGroups warns about a quorum that can be met only through group
 // membership. The definitions do not show whether the identity provider supplies
 // groups.
-func (k *docChecker) warnQuorumNeedsGroups(w *Workflow, path string, a *Approval) {
+func (k *docChecker) warnQuorumNeedsGroups(mayApprove approverTest, path string, a *Approval) {
 	people, seats, at := map[string][]string{}, map[string]int{}, ""
 	for i, seat := range a.Quorum {
-		people[seat.Role] = k.withoutExcluded(k.eligibleApprovers(w, seat.Role), a)
+		people[seat.Role] = k.withoutExcluded(k.eligibleApprovers(mayApprove, seat.Role), a)
 		seats[seat.Role] += seat.Count
 		if at == "" && k.catalog.HeldByGroups(seat.Role) {
 			at = indexPath(path+".quorum", i) + ".role"
@@ -136,14 +136,49 @@ func (c *Catalog) hasPermissions() bool {
 	return slices.ContainsFunc(c.Roles, func(doc *Roles) bool { return len(doc.Spec.Permissions) > 0 })
 }
 
-// eligibleApprovers returns the users who hold a role by name and may approve runs
-// of a workflow.
-func (k *docChecker) eligibleApprovers(w *Workflow, role string) []string {
+// approverTest reports whether a user with the given roles may decide on an approval.
+type approverTest func(roles []string) bool
+
+// approversOf returns the test for an approval of w. The approval of a rollout step is
+// about the environment of its deployment, and with forEach about one member at a time.
+func (k *docChecker) approversOf(w *Workflow, a *Approval) approverTest {
+	resources := []Resource{ApprovalOf(w, a.Environments)}
+	for _, s := range w.Spec.States {
+		for _, b := range s.Bodies() {
+			if d := b.Rollout(); d != nil {
+				for _, step := range d.Steps {
+					if step.Approval == a {
+						names, _ := k.catalog.bodyEnvironments(b, s.ForEach)
+						for _, name := range names {
+							resources = append(resources, ApprovalOf(w, []string{name}))
+						}
+					}
+				}
+			}
+		}
+	}
+	return func(roles []string) bool {
+		return slices.ContainsFunc(resources, func(r Resource) bool { return k.catalog.Permits(roles, ActRunApprove, r) })
+	}
+}
+
+// approversFor returns the test for the approvals that enter one of the environments, in
+// any workflow.
+func (k *docChecker) approversFor(environments []string) approverTest {
+	return func(roles []string) bool {
+		return k.catalog.Allows(roles, ActRunApprove, "") || slices.ContainsFunc(k.catalog.Lines(roles, ActRunApprove), func(p *Permission) bool {
+			return (p.Environments != nil || p.Labels != nil) && slices.ContainsFunc(environments, func(name string) bool { return k.catalog.coversEnvironment(p, name) })
+		})
+	}
+}
+
+// eligibleApprovers returns the users who hold a role by name and may approve.
+func (k *docChecker) eligibleApprovers(mayApprove approverTest, role string) []string {
 	holders := k.catalog.Holders(role)
 	if !k.catalog.hasPermissions() {
 		return holders
 	}
-	return slices.DeleteFunc(holders, func(u string) bool { return !k.catalog.Allows(k.catalog.RolesOf(u), ActRunApprove, w.Metadata.Name) })
+	return slices.DeleteFunc(holders, func(u string) bool { return !mayApprove(k.catalog.RolesOf(u)) })
 }
 
 func describeEligible(people []string) string {
@@ -162,7 +197,7 @@ func (k *docChecker) checkApprovalRules(w *Workflow) {
 	for _, s := range w.Ordered() {
 		for at, a := range s.Approvals() {
 			at = Join("spec.states", s.Name) + "." + at
-			k.warnUnsatisfiableRule(at+".rule", a.Rule, w.Metadata.Name)
+			k.warnUnsatisfiableRule(at+".rule", a.Rule, w.Metadata.Name, k.approversOf(w, a))
 			if r := a.Reject; r != nil && r.Program != nil && !slices.ContainsFunc(r.Program.Refs(), func(ref []string) bool { return ref[0] == "rejections" }) {
 				k.warnAtKey(at+".reject", "reads-no-rejections", "use a condition such as rejections.size() > 1; for other conditions, use a gate or onExpire",
 					"reject is evaluated when a user rejects, but this condition does not read rejections")
@@ -178,11 +213,11 @@ const maxSimulatedApprovers = 20
 // warnUnsatisfiableRule warns about an approval rule that fails when all eligible
 // users approve, and also when any one or two do. It considers only users listed by
 // name, and only rules that depend on nothing but approvers.
-func (k *docChecker) warnUnsatisfiableRule(path string, rule *Expr, workflow string) {
+func (k *docChecker) warnUnsatisfiableRule(path string, rule *Expr, workflow string, mayApprove approverTest) {
 	if rule == nil || rule.Program == nil || !readsOnlyApprovers(rule.Program.Refs()) || len(k.catalog.Roles) == 0 {
 		return
 	}
-	people, groups := k.simulatedApprovals(workflow)
+	people, groups := k.simulatedApprovals(mayApprove)
 	if len(people) > maxSimulatedApprovers {
 		return
 	}
@@ -240,10 +275,9 @@ func readsOnlyApprovers(refs [][]string) bool {
 	return approvals
 }
 
-// simulatedApprovals returns one approval value for each user who may approve runs
-// of the workflow, or of any workflow if it is "". groups reports whether group
-// members may be additional approvers.
-func (k *docChecker) simulatedApprovals(workflow string) (people []any, groups bool) {
+// simulatedApprovals returns one approval value for each user who may approve. groups
+// reports whether group members may be additional approvers.
+func (k *docChecker) simulatedApprovals(mayApprove approverTest) (people []any, groups bool) {
 	seen := map[string]bool{}
 	for _, doc := range k.catalog.Roles {
 		for _, name := range sortedKeys(doc.Spec.Roles) {
@@ -256,7 +290,7 @@ func (k *docChecker) simulatedApprovals(workflow string) (people []any, groups b
 	}
 	for _, user := range sortedKeys(seen) {
 		roles := k.catalog.RolesOf(user)
-		if k.catalog.hasPermissions() && !k.catalog.Allows(roles, ActRunApprove, workflow) {
+		if k.catalog.hasPermissions() && !mayApprove(roles) {
 			continue
 		}
 		held := []any{}

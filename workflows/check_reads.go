@@ -421,6 +421,6 @@ func (k *docChecker) checkRuleReads(rules []*Rule, environments []string) {
 		reads.rejectRunErrorReads(at+".message", r.Message, "most runs enter an environment without a failure")
 		k.checkEnvReads(at+".expression", r.Expression, environments)
 		k.checkEnvReads(at+".message", r.Message, environments)
-		k.warnUnsatisfiableRule(at+".expression", r.Expression, "")
+		k.warnUnsatisfiableRule(at+".expression", r.Expression, "", k.approversFor(environments))
 	}
 }

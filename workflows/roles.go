@@ -23,7 +23,8 @@ type RolesSpec struct {
 
 // User is a person or a bot. Its key is its name.
 type User struct {
-	Identities []string `yaml:"identities" json:"identities,omitempty"` // "git:<e-mail>", "github:<account ID>", "penstock:<another credential, or a former name>", "slack:…", "oidc:…"
+	Identities []string  `yaml:"identities" json:"identities,omitempty"` // "git:<e-mail>", "github:<account ID>", "penstock:<another credential, or a former name>", "slack:…", "oidc:…"
+	CI         []*CIJobs `yaml:"ci" json:"ci,omitempty" validate:"dive"` // CI jobs that may sign in as this user
 }
 
 // Role is a set of users and groups.
@@ -211,6 +212,9 @@ func (k *docChecker) checkRoles(doc *Roles) {
 		}
 	}
 	for _, name := range sortedKeys(doc.Spec.Users) {
+		for i, jobs := range doc.Spec.Users[name].CI {
+			k.checkCIJobs(indexPath(Join("spec.users", name)+".ci", i), jobs)
+		}
 		for i, id := range doc.Spec.Users[name].Identities {
 			at := indexPath(Join("spec.users", name)+".identities", i)
 			same := Identity(id)

@@ -139,6 +139,7 @@ type Trigger struct {
 	Schedule *Schedule        `yaml:"schedule" json:"schedule,omitempty"` // start runs on a schedule
 	When     *Expr            `yaml:"when" json:"when,omitempty"`         // CEL over event
 	Inputs   map[string]*Data `yaml:"inputs" json:"inputs,omitempty"`     // data over event
+	Command  string           `yaml:"command" json:"command,omitempty"`   // for comment events: a command such as /deploy, which starts a run only if the commenter has run.start
 }
 
 // Schedule is a recurring time.
@@ -338,6 +339,7 @@ func (k *docChecker) checkTrigger(w *Workflow, path string, t *Trigger) {
 		k.errorAtKey(path, "missing", "add event: dev.cdevents.change.merged.*, or schedule: {cron: '0 2 * * *'}", "a trigger needs event or schedule")
 	}
 	k.checkEventPattern(path+".event", t.Event)
+	k.checkCommand(path, t)
 	if t.Schedule != nil {
 		k.checkCron(path+".schedule.cron", t.Schedule.Cron)
 		k.checkTimezone(path+".schedule.timezone", t.Schedule.Timezone)

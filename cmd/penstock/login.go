@@ -20,13 +20,16 @@ import (
 )
 
 func (a *app) loginCommand() *cobra.Command {
-	out := ""
+	out, ci := "", false
 	cmd := &cobra.Command{
 		Use:   "login [URL]",
 		Short: "Sign in through a server's OpenID provider",
 		Long: `Signs you in to the server at URL through its OpenID provider. Open the printed
 link on any device and confirm the code. Other commands then use your
-credential, which expires after 12 hours.`,
+credential, which expires after 12 hours.
+
+With --ci, a GitHub Actions or GitLab job signs in with its own ID token, for
+one hour. A ci entry of a user in Roles must cover its repository and branch.`,
 		Example: `  penstock login https://penstock.acme.example
   penstock login                                 use the last login's server, or the local one`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
@@ -38,7 +41,11 @@ credential, which expires after 12 hours.`,
 			if last, err := bus.ReadCredential(own); err == nil {
 				url = cmp.Or(url, last.HTTP)
 			}
-			cred, err := a.logIn(cmd.Context(), strings.TrimSuffix(cmp.Or(url, "http://"+engine.DefaultHTTP), "/"))
+			logIn := a.logIn
+			if ci {
+				logIn = a.logInCI
+			}
+			cred, err := logIn(cmd.Context(), strings.TrimSuffix(cmp.Or(url, "http://"+engine.DefaultHTTP), "/"))
 			if err != nil {
 				return err
 			}
@@ -52,6 +59,7 @@ credential, which expires after 12 hours.`,
 			return nil
 		},
 	}
+	cmd.Flags().BoolVar(&ci, "ci", false, "sign in with the ID token of the current CI job")
 	cmd.Flags().StringVar(&out, "out", "", "`FILE` to write the credential to, instead of the default location")
 	return cmd
 }

@@ -53,6 +53,7 @@ var controlRequests = []apiRequest{
 	{"environment.rollback", `{"id":"ID","environment":"ENVIRONMENT","to":"none"}`, "POST /v1/environments/ENVIRONMENT/rollback", `{"to":"none"}`, "environment", "", "", forDeployingWorkflow(requiresAction("run.retry"))},
 	{"environment.restart", `{"id":"ID","environment":"ENVIRONMENT","secrets":{"none":"x"}}`, "POST /v1/environments/ENVIRONMENT/restart", `{"secrets":{"none":"x"}}`, "environment", "", "", forDeployingWorkflow(requiresAction("run.retry"))},
 	{"artifact.mark", `{"id":"ID","artifact":"000000000000","reason":"a drill"}`, "POST /v1/marks", `{"artifact":"000000000000","reason":"a drill"}`, "", "", "", canHoldAnyEnvironment},
+	{"author.identify", `{"id":"ID","author":"nobody","as":"bot"}`, "POST /v1/authors", `{"author":"nobody","as":"bot"}`, "", "", "", canIdentifyAuthors},
 	{"artifact.unmark", `{"id":"ID","artifact":"000000000000"}`, "POST /v1/marks/clear", `{"artifact":"000000000000"}`, "", "", "", canHoldAnyEnvironment},
 	{"environment.stop", `{"id":"ID","environment":"ENVIRONMENT"}`, "POST /v1/environments/ENVIRONMENT/stop", `{}`, "environment", "", "", forDeployingWorkflow(canStopApplication)},
 
@@ -157,6 +158,11 @@ func forDeployingWorkflow(may func(*testCaller, resource) bool) func(*testCaller
 // canHoldAnyEnvironment reports whether p can hold at least one environment.
 func canHoldAnyEnvironment(p *testCaller, _ resource) bool {
 	return slices.ContainsFunc(resourcesFor(apiRequest{scope: "environment"}), func(t resource) bool { return requiresAction("environment.hold")(p, t) })
+}
+
+// canIdentifyAuthors requires run.authors without limits, even without an owner.
+func canIdentifyAuthors(p *testCaller, t resource) bool {
+	return p.admin || grantsAction(p.permissions, "run.authors", t, true)
 }
 
 // canStopApplication requires run.retry and run.start, because a stop is a new run

@@ -37,6 +37,7 @@ var exemptRoutes = []string{
 	"GET /v1/events",
 	"POST /flags/{environment}/ofrep/v1/evaluate/flags",
 	"POST /flags/{environment}/ofrep/v1/evaluate/flags/{key}",
+	"POST /v1/ci/login",
 	"POST /v1/webhooks/git",
 	"POST /v1/webhooks/{connection}",
 }

@@ -49,7 +49,7 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *app {
 func (a *app) commandsByGroup() map[string][]*cobra.Command {
 	return map[string][]*cobra.Command{
 		"runs": {a.runCommand(), a.runsCommand(), a.getCommand(), a.watchCommand(), a.logsCommand(), a.artifactCommand(), a.whyCommand(),
-			a.approveCommand(), a.rejectCommand(), a.requestChangesCommand(), a.withdrawCommand(), a.delegateCommand(), a.escalateCommand(), a.authorsCommand(),
+			a.approveCommand(), a.rejectCommand(), a.requestChangesCommand(), a.withdrawCommand(), a.delegateCommand(), a.escalateCommand(), a.authorsCommand(), a.identifyCommand(),
 			a.cancelCommand(), a.pauseCommand(), a.resumeCommand(), a.retryCommand(), a.breakGlassCommand(), a.reviewsCommand(), a.reviewCommand()},
 		"definitions": {a.showCommand(), a.graphCommand(), a.diffCommand(),
 			a.initCommand(), a.checkCommand(), a.testCommand(), a.evalCommand(), a.schemaCommand(), a.applyCommand(), a.definitionsCommand(), a.environmentsCommand(), a.flagsCommand(), a.historyCommand(), a.rollbackCommand()},

@@ -20,6 +20,7 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/internal/service"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/bus"
 )
 
 // Service handles requests. *service.Service implements it.
@@ -101,6 +102,8 @@ type Options struct {
 	// their number.
 	PushSecret string
 	Pushed     func() int
+	// LoginCI exchanges the ID token of a CI job for a credential. It may be nil.
+	LoginCI func(ctx context.Context, idToken string) (*bus.Credential, error)
 	// Webhooks receives the webhooks of connections. It may be nil.
 	Webhooks Webhooks
 	// Flags evaluates feature flags for applications.
@@ -155,6 +158,7 @@ func (s *server) newHandler() http.Handler {
 	s.mux.HandleFunc("GET /v1/events", s.streamEvents)
 	s.mux.HandleFunc("POST /v1/events", s.receiveEvents)
 	s.mux.HandleFunc(handshakeRoute, s.serveHandshake)
+	s.mux.HandleFunc(ciLoginRoute, s.serveCILogin)
 	s.mux.HandleFunc(gitRoute, s.serveGitWebhook)
 	s.mux.HandleFunc(webhookRoute, s.serveConnectionWebhook)
 	s.mux.HandleFunc(backupRoute, s.serveBackup)

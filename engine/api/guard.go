@@ -23,7 +23,7 @@ import (
 // handshakeRoute is the validation request of the CloudEvents webhook specification.
 const handshakeRoute = "OPTIONS /v1/events"
 
-var publicRoutes = []string{"GET /livez", "GET /readyz", "GET /openapi.json", gitRoute, webhookRoute, handshakeRoute, preflightRoute, flagChangesRoute}
+var publicRoutes = []string{"GET /livez", "GET /readyz", "GET /openapi.json", ciLoginRoute, gitRoute, webhookRoute, handshakeRoute, preflightRoute, flagChangesRoute}
 
 // allowedKinds lists the principal kinds for the routes that accept something other
 // than userKinds. The service decides what each user may do.

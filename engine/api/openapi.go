@@ -91,7 +91,7 @@ var errorStatusDocs = map[int]string{
 }
 
 // tagsByPath maps the first segment of a path to its OpenAPI tag.
-var tagsByPath = map[string]string{"runs": tagRuns, "reviews": tagRuns, "events": tagEvents, "webhooks": tagEvents, "audit": tagAudit, "flags": tagFlags,
+var tagsByPath = map[string]string{"runs": tagRuns, "reviews": tagRuns, "authors": tagRuns, "events": tagEvents, "webhooks": tagEvents, "audit": tagAudit, "flags": tagFlags,
 	"definitions": tagDefinitions, "workflows": tagDefinitions, "access": tagDefinitions, "me": tagDefinitions, "environments": tagDefinitions}
 
 // newOpenAPIOperation returns the description of a route, given as "METHOD /path".
@@ -186,7 +186,7 @@ func handwrittenOperations(schemas huma.Registry) []*huma.Operation {
 	publish.Responses["202"] = &huma.Response{Description: "Stored.", Content: map[string]*huma.MediaType{
 		"application/json": {Schema: schemas.Schema(reflect.TypeFor[accepted](), true, "Accepted"), Example: accepted{1}}}}
 	delete(publish.Responses, "415")
-	return slices.Concat([]*huma.Operation{follow, publish, pushOperation(schemas), webhookOperation(schemas), backupOperation(schemas)}, flagOperations(schemas), probeOperations(schemas))
+	return slices.Concat([]*huma.Operation{follow, publish, pushOperation(schemas), webhookOperation(schemas), backupOperation(schemas), ciLoginOperation(schemas)}, flagOperations(schemas), probeOperations(schemas))
 }
 
 // pushOperation describes the push webhook of Git servers.

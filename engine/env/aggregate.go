@@ -30,6 +30,8 @@ func Load(typ string, state []byte) (any, error) {
 		return loadPage(state)
 	case record.Marks:
 		return loadMarks(state)
+	case record.Author:
+		return loadAuthor(state)
 	}
 	return nil, fmt.Errorf("%w %q; upgrade Penstock", ErrUnknown, typ)
 }
@@ -56,6 +58,9 @@ func Step(cat *workflows.Catalog, typ, id string, prev any, v int64, in record.I
 	case record.Marks:
 		state, _ := prev.(*Marks)
 		return stepMarks(id, state, v, in, now), nil
+	case record.Author:
+		state, _ := prev.(*Author)
+		return stepAuthor(cat, state, v, in, now), nil
 	}
 	return Transition{}, fmt.Errorf("%w %q", ErrUnknown, typ)
 }

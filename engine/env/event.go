@@ -1,6 +1,7 @@
 package env
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -76,7 +77,7 @@ func StepEvent(cat *workflows.Catalog, prev *Event, v int64, in record.Input, no
 	if prev != nil {
 		return Transition{Answer: record.Answer{Status: events.StatusAlready}, State: prev}
 	}
-	m := &triggerMatcher{cat: cat, event: &Event{Now: now}, version: v, publisher: in.By}
+	m := &triggerMatcher{cat: cat, event: &Event{Now: now}, version: v, publisher: in.By, sender: in.Sender, groups: in.Groups}
 	m.transition = Transition{Record: true, Answer: record.Answer{Status: events.StatusApplied}, State: m.event}
 	m.matchTriggers(in, now)
 	return m.transition
@@ -90,6 +91,9 @@ type triggerMatcher struct {
 	publisher  string // a user, or "event:<publisher>"
 	transition Transition
 	hasErrors  bool
+
+	sender *record.Sender // the verified account that wrote a comment
+	groups []string       // the login groups of that account's user
 }
 
 func (m *triggerMatcher) matchTriggers(in record.Input, now int64) {
@@ -169,6 +173,14 @@ func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.E
 		m.event.Reasons = append(m.event.Reasons, where+": skipped because Penstock made this commit for a deployment")
 		return
 	}
+	var commandErr error
+	if trig.Command != "" {
+		var matches bool
+		if scope, matches, commandErr = matchCommand(trig.Command, ev, scope); !matches {
+			m.event.Reasons = append(m.event.Reasons, where+": the comment is not the command "+trig.Command)
+			return
+		}
+	}
 	if trig.When != nil {
 		in := record.Cut(scopeLookup(scope), trig.When.Program.Refs())
 		ok, err := trig.When.Bool(context.Background(), in)
@@ -184,6 +196,16 @@ func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.E
 			return
 		}
 	}
+	by, cause := m.publisher, &m.event.Cause
+	if trig.Command != "" && commandErr == nil {
+		by, commandErr = m.authorizeCommand(wf, scope)
+		cause = new(*cause)
+		cause.Connection = strings.TrimPrefix(m.publisher, "event:")
+	}
+	if err := cmp.Or(commandErr, checkCommitKnown(trig, scope)); err != nil {
+		m.recordError(where + ": " + err.Error())
+		return
+	}
 	inputs, err := triggerInputs(trig, scope)
 	if err == nil {
 		_, err = run.ReadInputs(wf, inputs, false)
@@ -197,12 +219,12 @@ func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.E
 	id := record.Derive("run", m.publisher, ev.Source, ev.ID, name, i)
 	m.event.Runs = append(m.event.Runs, id)
 	m.event.Reasons = append(m.event.Reasons, where+" starts run "+id)
-	start := &record.Start{Run: id, Workflow: name, Inputs: inputs, Cause: &m.event.Cause}
+	start := &record.Start{Run: id, Workflow: name, Inputs: inputs, Cause: cause, Opener: openerOf(scope)}
 	if !ev.Time.IsZero() {
 		start.EventAt = ev.Time.UnixMilli()
 	}
 	m.event.Outbox = append(m.event.Outbox, record.Send{To: record.Run, ID: id, Input: record.Input{
-		ID: record.Derive("send", "event", m.publisher, ev.Source, ev.ID, name, i), Kind: record.InStart, By: m.publisher, Start: start}})
+		ID: record.Derive("send", "event", m.publisher, ev.Source, ev.ID, name, i), Kind: record.InStart, By: by, Start: start}})
 }
 
 // skipsOwnCommit reports whether a trigger ignores an event because it concerns only

@@ -58,6 +58,8 @@ const (
 	// Inputs that mark an artifact digest as bad or clear the mark.
 	InMark   = "artifact.mark"
 	InUnmark = "artifact.unmark"
+	// InIdentify stores the identification of an author, or reports it to a run.
+	InIdentify = "author.identify"
 	// Inputs that an incoming event accepts.
 	InEvent = "event.received"
 )
@@ -116,6 +118,12 @@ type Input struct {
 	// LiveNames holds the live named artifacts of the environments for which the run
 	// plans a deployment of named artifacts. The partition owner adds it, too.
 	LiveNames map[string]map[string]string `json:"liveNames,omitempty"`
+	// Identified holds the identification of an author.identify input. To other inputs of
+	// a run, the partition owner adds those of its authors that it does not have yet.
+	Identified []Identification `json:"identified,omitempty"`
+	// Sender is set for a comment event from a connected Git provider. Groups are then
+	// those of the account's user.
+	Sender *Sender `json:"sender,omitempty"`
 
 	// Clock is the wall-clock time in Unix milliseconds. It is set if the record's time
 	// is significantly ahead of it because a clock was wrong. Windows, freezes, holds
@@ -181,6 +189,8 @@ func (in *Input) Complete() bool {
 		return in.Page != nil
 	case InMark, InUnmark:
 		return in.Mark != nil
+	case InIdentify:
+		return len(in.Identified) == 1
 	}
 	return true
 }
@@ -219,6 +229,8 @@ type Start struct {
 	// EventAt is the timestamp that the sender gave the event in Cause, in Unix
 	// milliseconds.
 	EventAt int64 `json:"eventAt,omitempty"`
+	// Opener is the account that opened the pull request of the event in Cause.
+	Opener *Account `json:"opener,omitempty"`
 	// Redeploy makes the run a rollback or restart. Inherited is then the part of the
 	// original run's state that it inherits.
 	Redeploy  *Redeploy       `json:"redeploy,omitempty"`
@@ -262,6 +274,9 @@ type Parent struct {
 	Keeper      string   `json:"keeper,omitempty"` // ID of the run under which the values of secret inputs are stored
 	Keys        []string `json:"keys,omitempty"`   // concurrency keys that the parent and its ancestors hold, which the child need not acquire
 
+	Opener   *Account `json:"opener,omitempty"`   // the account that opened the parent's pull request
+	Declared []string `json:"declared,omitempty"` // authors that a user has accounted for in the parent
+
 	Source  Source            `json:"source,omitzero"`   // the source that the parent built
 	Built   map[string]Source `json:"built,omitempty"`   // the source of each artifact that the parent built, by digest
 	Deploys [][]string        `json:"deploys,omitempty"` // for each state of the parent, the environments that it deploys to, which may receive the child's builds
@@ -302,6 +317,7 @@ type ChildEnded struct {
 	AuthorsSet bool                             `json:"authorsSet,omitempty"`
 	Unsaid     map[string]string                `json:"unsaid,omitempty"`   // by task path: why a build could not determine its authors
 	Ancestry   map[string]events.CommitAncestry `json:"ancestry,omitempty"` // ancestry of the commits that the child has built
+	Declared   []string                         `json:"declared,omitempty"` // authors that a user has accounted for in the child
 }
 
 // EnvState tells a run whether an environment is open.

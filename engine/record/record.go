@@ -40,8 +40,9 @@ const (
 	Event       = "event"
 	Key         = "key"
 	Schedule    = "schedule"
-	Page        = "page"  // older deployments of an environment
-	Marks       = "marks" // the bad-artifact marks on one digest
+	Page        = "page"   // older deployments of an environment
+	Marks       = "marks"  // the bad-artifact marks on one digest
+	Author      = "author" // the identification of one commit address or account
 )
 
 // Record is the stored form of one transition.

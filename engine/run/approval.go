@@ -95,6 +95,18 @@ func (x *step) checkEligibility(a *Approval, who string, roles []string, known b
 	if !x.mayApprove(a, roles) {
 		return events.CannotPermission, deniedText(who, roles, "approve runs of "+x.s.Workflow)
 	}
+	if code, why = x.checkWorkflowEligibility(a, who, roles, known); why != "" {
+		return code, why
+	}
+	if authors := x.blockingAuthors(a); len(authors) > 0 && !hasInheritedVote(a, who) {
+		return events.CannotAuthors, x.unidentifiedReason(authors) + ", and authors cannot approve their own change"
+	}
+	return "", ""
+}
+
+// checkWorkflowEligibility checks a user against the exclusions and the quorum of the
+// workflow's own approval.
+func (x *step) checkWorkflowEligibility(a *Approval, who string, roles []string, known bool) (code, why string) {
 	spec := x.approvalSpec(a)
 	if spec == nil {
 		return "", ""

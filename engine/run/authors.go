@@ -99,15 +99,10 @@ func (x *step) mayDeployOutputOf(p workflows.Placement, t *Task) bool {
 // authors of the change. It is always true for a child run, whose parent may need
 // them.
 func (x *step) needsAuthors() bool {
-	reads := func(e *workflows.Expr) bool {
-		return e != nil && e.Program != nil && slices.ContainsFunc(e.Program.Refs(), func(ref []string) bool {
-			return ref[0] == "run" && (len(ref) == 1 || ref[1] == "authors")
-		})
-	}
 	asks := func(w *workflows.Workflow) bool {
 		for _, st := range w.Spec.States {
 			for _, a := range st.Approvals() {
-				if slices.Contains(a.Exclude, "authors") || reads(a.Rule) || reads(a.Auto) || reads(a.Reject) {
+				if slices.Contains(a.Exclude, "authors") || readsAuthors(a.Rule) || readsAuthors(a.Auto) || readsAuthors(a.Reject) {
 					return true
 				}
 			}
@@ -115,7 +110,7 @@ func (x *step) needsAuthors() bool {
 		return false
 	}
 	return x.s.Parent != nil || asks(x.d.Workflow) || slices.ContainsFunc(x.d.Now.StartedBy(x.d.Workflow), asks) ||
-		slices.ContainsFunc(x.environmentRules(Enters(x.d.Workflow, x.d.Now)), func(r envRule) bool { return reads(r.Expression) })
+		slices.ContainsFunc(x.environmentRules(Enters(x.d.Workflow, x.d.Now)), func(r envRule) bool { return readsAuthors(r.Expression) })
 }
 
 // recordLabelCommit stores the unverified commit of an image separately from the
@@ -242,10 +237,7 @@ func (x *step) recordFacts(t *Task, facts map[string]any) {
 	if r := []rune(reason); len(r) > maxAuthorsReasonLen {
 		reason = string(r[:maxAuthorsReasonLen-1]) + "…"
 	}
-	list, ok := facts["authors"].([]any)
-	if one, is := facts["authors"].(string); is && one != "" {
-		list, ok = []any{one}, true
-	}
+	emails, ok := reportedEmails(facts)
 	if !ok {
 		if reason != "" {
 			setEntry(&x.s.Unsaid, t.Path, reason)
@@ -254,11 +246,24 @@ func (x *step) recordFacts(t *Task, facts map[string]any) {
 	}
 	delete(x.s.Unsaid, t.Path)
 	var names []string
-	for _, e := range list {
-		email, _ := e.(string)
-		names = append(names, cmp.Or(x.d.Now.UserByIdentity("git:"+email), "git:"+email))
+	for _, email := range emails {
+		names = append(names, x.reportedAuthor(email))
 	}
 	x.addAuthors(names, reason)
+}
+
+// reportedEmails returns the addresses of the authors in a worker's facts, and whether it
+// reported authors at all.
+func reportedEmails(facts map[string]any) (emails []string, ok bool) {
+	if one, is := facts["authors"].(string); is && one != "" {
+		return []string{one}, true
+	}
+	list, ok := facts["authors"].([]any)
+	for _, e := range list {
+		email, _ := e.(string)
+		emails = append(emails, email)
+	}
+	return emails, ok
 }
 
 // maxAuthorsReasonLen is the maximum stored length, in runes, of a worker's
@@ -283,8 +288,8 @@ func (x *step) addAuthors(names []string, reason string) {
 }
 
 // declareAuthors lets a user name the authors of the change when no build can
-// determine them or the whole history would count. That user becomes an author too,
-// so someone else must still approve.
+// determine them, the whole history would count, or some are unidentified. That user
+// becomes an author too, so someone else must still approve.
 func (x *step) declareAuthors(a *Approval, d *events.Decide) {
 	code, reason := events.CodeDenied, ""
 	named := make([]string, len(d.Authors))
@@ -292,10 +297,11 @@ func (x *step) declareAuthors(a *Approval, d *events.Decide) {
 		named[i] = x.d.Now.Person(who)
 	}
 	unknown := slices.DeleteFunc(slices.Clone(named), func(who string) bool { return strings.HasPrefix(who, "git:") || x.knownUsers()[who] })
+	exact := x.authorsKnown() && x.s.AuthorsOf == ""
 	switch {
 	case !x.isAllowed(workflows.ActRunAuthors):
 		reason = x.senderDeniedText("name the authors of a change in " + x.s.Workflow)
-	case x.authorsKnown() && x.s.AuthorsOf == "":
+	case exact && len(x.unidentifiedAuthors()) == 0:
 		code, reason = events.CodeConflict, "the authors of this change are already known: "+joinWords(x.currentAuthorNames())
 	case len(d.Authors) == 0:
 		code, reason = events.CodeInvalid, "list all authors of the change"
@@ -306,17 +312,29 @@ func (x *step) declareAuthors(a *Approval, d *events.Decide) {
 		x.rejectCommand(events.ApprovalRefused, code, reason)
 		return
 	}
-	x.s.Authors, x.s.AuthorsSet, x.s.Unsaid = nil, false, nil
-	x.addAuthors(append(named, x.in.By), "according to "+x.in.By)
+	if exact { // keep the reported authors, so that this cannot clear anyone
+		x.addAuthors(append(named, x.in.By), "")
+	} else {
+		if x.s.Opener != nil {
+			named = append(named, x.openerName())
+		}
+		x.s.Authors, x.s.AuthorsSet, x.s.Unsaid = nil, false, nil
+		x.addAuthors(append(named, x.in.By), "according to "+x.in.By)
+	}
+	x.markDeclared(x.s.Authors)
 	x.emit(events.ApprovalDecided, events.Happening{State: a.State, Visit: a.Visit, By: x.in.By, Roles: x.senderRoles(), Decision: d.Decision, Comment: d.Comment,
 		Missing: x.unmetRequirements(a), Environments: a.Envs, Authors: x.s.Authors})
 }
 
 // currentAuthorNames returns the authors of the change under their current names.
 func (x *step) currentAuthorNames() []string {
-	names := make([]string, len(x.s.Authors))
-	for i, a := range x.s.Authors {
-		names[i] = x.canonicalVoter(cmp.Or(x.d.Now.UserByIdentity(a), a))
+	names := make([]string, 0, len(x.s.Authors))
+	for _, author := range x.s.Authors {
+		for _, name := range x.resolveAuthor(author) {
+			if name = x.canonicalVoter(name); x.s.Core < coreVersionIdentifiedAuthors || !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
 	}
 	return names
 }

@@ -36,7 +36,7 @@ func (x *step) startChild(t *Task, c *workflows.Child) {
 // parentInfo returns the information that a child run receives about this run.
 func (x *step) parentInfo(t *Task) *record.Parent {
 	p := &record.Parent{Run: x.s.ID, Path: t.Path, Task: t.ID, RequestedBy: x.s.starter(), Authors: x.s.Authors, AuthorsSet: x.s.AuthorsSet}
-	p.Source, p.Starter = x.s.Source, x.s.Starter
+	p.Source, p.Starter, p.Opener, p.Declared = x.s.Source, x.s.Starter, x.s.Opener, x.s.Declared
 	if x.s.Core >= coreVersionSources {
 		p.Built = x.s.Built
 	}
@@ -71,7 +71,7 @@ func (x *step) inheritFromParent(p *record.Parent) {
 	x.s.Parent.Built, x.s.Parent.Ancestry = nil, nil // the run's own state holds these, so do not store them twice
 	x.s.Ancestry, x.s.Retried = cloneMap(p.Ancestry), p.Retried
 	x.s.RequestedBy, x.s.Starter, x.s.Authors, x.s.AuthorsSet, x.s.Source = p.RequestedBy, p.Starter, p.Authors, p.AuthorsSet, p.Source
-	x.s.Built = cloneMap(p.Built)
+	x.s.Built, x.s.Opener, x.s.Declared = cloneMap(p.Built), p.Opener, p.Declared
 }
 
 func (x *step) childInputs(t *Task, c *workflows.Child) (record.Values, error) {
@@ -135,6 +135,7 @@ func (x *step) mergeChildFacts(t *Task, c *record.ChildEnded) {
 	}
 	if c.AuthorsSet {
 		x.addAuthors(c.Authors, "")
+		x.markDeclared(c.Declared)
 	}
 	if x.s.Source.Commit == "" {
 		x.s.Source = c.Source
@@ -152,7 +153,7 @@ func (x *step) notifyParent() {
 		return
 	}
 	ended := &record.ChildEnded{Run: x.s.ID, Task: p.Task, Outcome: x.s.Outcome, Outputs: x.s.Outputs, Error: x.s.Error,
-		Source: x.s.Source, Authors: x.s.Authors, AuthorsSet: x.s.AuthorsSet, Unsaid: x.s.Unsaid, Ancestry: x.s.Ancestry}
+		Source: x.s.Source, Authors: x.s.Authors, AuthorsSet: x.s.AuthorsSet, Unsaid: x.s.Unsaid, Ancestry: x.s.Ancestry, Declared: x.s.Declared}
 	if x.s.Core >= coreVersionSources {
 		ended.Built = x.s.Built
 	}

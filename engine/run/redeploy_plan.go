@@ -28,7 +28,7 @@ func PrepareRedeploy(d Definitions, o Original, r record.Redeploy) (start record
 	if d.original != nil {
 		w = d.original
 	}
-	inherited := State{Values: maps.Clone(s.Values), Reads: s.Reads, Authors: s.Authors, AuthorsSet: s.AuthorsSet, AuthorsOf: s.AuthorsOf, Unsaid: s.Unsaid,
+	inherited := State{Values: maps.Clone(s.Values), Reads: s.Reads, Authors: s.Authors, AuthorsSet: s.AuthorsSet, AuthorsOf: s.AuthorsOf, Unsaid: s.Unsaid, Opener: s.Opener, Declared: s.Declared,
 		People: maps.Clone(s.People), Groups: maps.Clone(s.Groups), Subject: s.Subject, Source: s.Source, Built: maps.Clone(s.Built), Ancestry: s.Ancestry, Attested: s.Attested}
 	given := s.Given
 	if earlier := s.Redeploy; earlier != nil {

@@ -54,7 +54,7 @@
 //   - redeploy.go, redeploy_plan.go and preempt.go implement rollbacks and
 //     restarts.
 //   - decide.go, approval_revoke.go, content.go and remind.go handle approval
-//     decisions. authors.go and users.go identify the users involved.
+//     decisions. authors*.go and users.go identify the users involved.
 //   - pause.go, cancel.go and retry.go handle commands, signal.go events, and
 //     notify.go and notify_channel.go notifications.
 //   - scope.go and deployed.go define what expressions can read, and failed_rule.go

@@ -37,7 +37,7 @@ func (x *step) stableIneligibleReason(a *Approval, code, who string, roles []str
 		}
 		return fmt.Sprintf("%s holds %s, and this needs %s", who, rolesText(roles), joinWords(seats))
 	case events.CannotAuthors:
-		return x.unknownAuthorsReason() + ", and its authors may not approve it"
+		return x.unknownAuthorsText(a) + ", and its authors may not approve it"
 	case events.CannotAuthor:
 		return fmt.Sprintf("%s wrote this change%s, and its authors may not approve it", who, parenthesize(x.s.AuthorsOf))
 	case events.CannotStarter:

@@ -44,6 +44,10 @@ type State struct {
 	Source      record.Source            `json:"source,omitzero"`      // the source that was built, as reported by the build
 	Ran         map[string]record.Source `json:"ran,omitempty"`        // by environment: the source that was live when the run started
 
+	Opener     *record.Account                  `json:"opener,omitempty"`     // the account that opened the pull request, which is one of Authors
+	Identified map[string]record.Identification `json:"identified,omitempty"` // by canonical identity: who an author is whom Roles does not list
+	Declared   []string                         `json:"declared,omitempty"`   // canonical identities of authors that a user has accounted for in this run
+
 	RolledBackBy string                     `json:"rolledBackBy,omitempty"` // the user whose retry restores an older version; counts as the run's requester from then on
 	Back         string                     `json:"back,omitempty"`         // text that describes the newer deployments that a retry would replace
 	Beside       map[string][]record.Source `json:"beside,omitempty"`       // by environment: live sources from other repositories, in addition to Ran
@@ -514,7 +518,7 @@ func (s *State) cloneProgress(c *State) {
 	c.People, c.Unsaid, c.Built = cloneMap(s.People), cloneMap(s.Unsaid), cloneMap(s.Built)
 	c.Groups, c.Ancestry, c.Reads, c.Orders = cloneMap(s.Groups), cloneMap(s.Ancestry), cloneMap(s.Reads), cloneMap(s.Orders)
 	c.Tracked, c.Rechecks, c.FailedChecks, c.Preempted = cloneMap(s.Tracked), cloneMap(s.Rechecks), cloneMap(s.FailedChecks), cloneMap(s.Preempted)
-	c.LabelCommits = cloneMap(s.LabelCommits)
+	c.LabelCommits, c.Identified = cloneMap(s.LabelCommits), cloneMap(s.Identified)
 	c.Doors, c.Proofs, c.Glass, c.Broken = cloneMap(s.Doors), cloneMap(s.Proofs), cloneMap(s.Glass), s.allOverrides()
 	for name, d := range c.Doors {
 		c.Doors[name] = new(*d)

@@ -67,6 +67,9 @@ func Step(d Definitions, prev *State, v int64, in record.Input, now int64) Trans
 	case prev == nil:
 		x.replyWithoutRecord(events.StatusError, events.CodeNotFound, "run not found")
 	default:
+		if in.Kind != record.InIdentify {
+			x.storeIdentifications()
+		}
 		ended := x.shedLargeResults()
 		x.dispatch()
 		x.out.Record = x.out.Record || ended
@@ -114,6 +117,8 @@ func (x *step) dispatch() {
 		x.runCommand(func() { x.handleReview(in.Review) })
 	case record.InTell:
 		x.runCommand(func() { x.handleNotifyRequest(in.Tell) })
+	case record.InIdentify:
+		x.handleIdentification()
 	case record.InSignal:
 		x.handleSignal(in.Signal)
 	case record.InChildEnded:
@@ -189,6 +194,10 @@ func (x *step) startRun(prev *State) {
 	x.s.BeatLimit = cmp.Or(x.in.Start.BeatLimit, HeartbeatTimeout.Milliseconds())
 	x.s.Core, x.s.URL, x.s.Slim = x.in.Start.Core, x.in.Start.URL, x.in.Start.Slim
 	x.s.Quotes = x.in.Start.Quotes
+	if !x.s.AuthorsSet {
+		x.addOpener(x.in.Start.Opener)
+	}
+	x.storeIdentifications()
 	x.s.Title = x.renderTitle()
 	key, err := x.evalConcurrencyKey()
 	if err == nil {

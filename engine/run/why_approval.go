@@ -62,6 +62,7 @@ func (x *step) explainApproval(a *Approval) events.WaitReason {
 	if spec := x.approvalSpec(a); len(r.Can) == 0 && spec != nil && slices.Contains(spec.Exclude, "authors") && (!x.authorsKnown() || x.s.AuthorsOf != "") {
 		r.Next = []string{fmt.Sprintf("penstock authors %s USER… (names the authors; requires run.authors)", x.s.ID), fmt.Sprintf("penstock cancel %s", x.s.ID)}
 	}
+	x.explainAuthors(a, &r)
 	return r
 }
 

@@ -184,6 +184,8 @@ func describeInput(in *record.Input, displayName func(string) string) string {
 		return text("rollback %s needs environment %s", in.Preemption.Run, displayName(in.Preemption.Environment))
 	case record.InTell:
 		return text("channel %s requested a notification", in.Tell.Channel)
+	case record.InIdentify:
+		return text("the author %s was identified", in.Identified[0].Author)
 	case record.InSignal:
 		return text("an event of type %s arrived from %s", in.Signal.Cause.Type, in.Signal.Cause.Source)
 	case record.InChildEnded:

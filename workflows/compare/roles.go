@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
@@ -26,7 +27,8 @@ func mergeRoles(c *workflows.Catalog) workflows.RolesSpec {
 	all := workflows.RolesSpec{Users: map[string]*workflows.User{}, Roles: map[string]*workflows.Role{}}
 	for _, doc := range c.Roles {
 		for name, u := range doc.Spec.Users {
-			all.Users[name] = &workflows.User{Identities: slices.Concat(orZero(u).Identities, orZero(all.Users[name]).Identities)}
+			all.Users[name] = &workflows.User{Identities: slices.Concat(orZero(u).Identities, orZero(all.Users[name]).Identities),
+				CI: slices.Concat(orZero(u).CI, orZero(all.Users[name]).CI)}
 		}
 		for name, r := range doc.Spec.Roles {
 			new, old := orZero(r), orZero(all.Roles[name])
@@ -46,6 +48,17 @@ func (d *differ) diffUser(a, b *workflows.User) {
 	default:
 		d.diffSet(a.Identities, b.Identities, neutralFormat("identity %s added"), neutralFormat("identity %s removed"))
 	}
+	d.diffSet(describeCIJobs(a), describeCIJobs(b), weakeningFormat("sign-in added for %s"), neutralFormat("sign-in removed for %s"))
+}
+
+// describeCIJobs describes the CI jobs that may sign in as a user, one item per branch.
+func describeCIJobs(u *workflows.User) (all []string) {
+	for _, jobs := range orZero(u).CI {
+		for _, branch := range orZero(jobs).Branches {
+			all = append(all, fmt.Sprintf("CI jobs of repository %d at %s on branch %s", jobs.RepositoryID, jobs.TokenIssuer(), branch))
+		}
+	}
+	return all
 }
 
 func (d *differ) diffRole(a, b *workflows.Role) {

@@ -117,6 +117,7 @@ func triggerKey(t *workflows.Trigger) string {
 func (d *differ) diffTriggers(a, b []*workflows.Trigger) {
 	pairByKey(a, b, triggerKey, func(x, y *workflows.Trigger) {
 		d.withPlace("trigger on "+triggerKey(x), func() {
+			d.diffField("command", x.Command, y.Command, weakensIfRemoved)
 			d.diffField("when", x.When, y.When, weakensIfRemoved)
 			d.diffDataMap("input", x.Inputs, y.Inputs)
 		})

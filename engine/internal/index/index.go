@@ -31,8 +31,9 @@ type Index struct {
 	mu        sync.RWMutex
 	runs      *runs
 	envs      map[string]environment
-	marks     map[string]marks // marks on artifacts, by artifact digest
-	marked    atomic.Int64     // how many digests have marks
+	marks     map[string]marks                 // marks on artifacts, by artifact digest
+	marked    atomic.Int64                     // how many digests have marks
+	authors   map[string]record.Identification // by canonical identity
 	listeners *listeners
 	schedules map[string]bool // IDs of all schedules ever observed
 	last      map[int]uint64  // sequence of the last record by partition
@@ -54,7 +55,7 @@ type Page struct {
 
 // New returns an empty index.
 func New() *Index {
-	return &Index{runs: newRuns(), envs: map[string]environment{}, marks: map[string]marks{}, listeners: newListeners(), schedules: map[string]bool{}, last: map[int]uint64{}, watch: map[chan struct{}]bool{}}
+	return &Index{runs: newRuns(), envs: map[string]environment{}, marks: map[string]marks{}, authors: map[string]record.Identification{}, listeners: newListeners(), schedules: map[string]bool{}, last: map[int]uint64{}, watch: map[chan struct{}]bool{}}
 }
 
 // Observe indexes the state of an aggregate after a record. It is a
@@ -78,6 +79,8 @@ func (x *Index) Observe(e partition.Entry) {
 		}
 	case record.Marks:
 		x.observeMarks(e)
+	case record.Author:
+		x.observeAuthor(e)
 	case record.Schedule:
 		x.schedules[e.ID] = true
 	}

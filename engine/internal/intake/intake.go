@@ -43,8 +43,10 @@ type Options struct {
 	// Admit rejects a publisher whose credential is invalid, or was when the event was
 	// stored. A rejected event starts nothing. It may be nil.
 	Admit func(publisher string, stored time.Time) error
-	Retry time.Duration // retry interval for events that could not be recorded; default 10s
-	Log   *slog.Logger
+	// AddSender adds the verified sender of an event to its input. It may be nil.
+	AddSender func(publisher string, in *record.Input)
+	Retry     time.Duration // retry interval for events that could not be recorded; default 10s
+	Log       *slog.Logger
 }
 
 const checkpointKey = "router.ingress"
@@ -396,6 +398,9 @@ func recordEvent(ctx context.Context, o Options, m message) outcome {
 		if err := o.Admit(publisher, time.Unix(0, m.at)); err != nil {
 			in.Event, in.Bad = nil, err.Error()
 		}
+	}
+	if in.Bad == "" && o.AddSender != nil {
+		o.AddSender(publisher, &in)
 	}
 	vp := events.Partition(record.Event, id)
 	wait, warnedAt := 50*time.Millisecond, time.Now()

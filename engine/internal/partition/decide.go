@@ -129,6 +129,7 @@ func (p *partition) step(k key, q *queue, in record.Input) (r *record.Record, ne
 		}
 		if o.o.Versions != nil {
 			o.addVersions(d, prev, &r.In)
+			o.addIdentifications(prev, &r.In)
 		}
 		if prev != nil {
 			r.T = max(now, prev.Now)
@@ -234,6 +235,20 @@ func (o *Owner) addVersions(d run.Definitions, prev *run.State, in *record.Input
 	if o.o.Versions.HasMarks() {
 		for _, digest := range run.LockedArtifacts(d, prev, *in) {
 			in.Marks = append(in.Marks, o.o.Versions.MarksOn(digest)...)
+		}
+	}
+}
+
+// addIdentifications adds to a run's input the identifications of its authors that are
+// newer than those that it has.
+func (o *Owner) addIdentifications(prev *run.State, in *record.Input) {
+	if in.Kind == record.InIdentify {
+		return
+	}
+	in.Identified = nil
+	for _, author := range run.AuthorsToLookUp(prev, *in) {
+		if id := o.o.Versions.Identification(author); id.V > 0 && (prev == nil || id.V > prev.Identified[author].V) {
+			in.Identified = append(in.Identified, id)
 		}
 	}
 }

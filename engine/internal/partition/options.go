@@ -74,7 +74,8 @@ type Index interface {
 	Absent(agg, id string) bool
 }
 
-// Versions provides the live versions of environments and the marks on artifacts.
+// Versions provides the live versions of environments, the marks on artifacts and the
+// identifications of authors.
 type Versions interface {
 	// Environment returns the state of an environment, or nil if it was never used.
 	Environment(name string) *env.Environment
@@ -82,6 +83,8 @@ type Versions interface {
 	HasMarks() bool
 	// MarksOn returns the marks on a digest.
 	MarksOn(digest string) []record.Mark
+	// Identification returns the identification of an author; its version is 0 if there is none.
+	Identification(author string) record.Identification
 }
 
 // Workers provides access to the workers that run tasks.

@@ -13,7 +13,7 @@ import (
 type summarized interface{ Summary() record.Summary }
 
 // lazyAggregates lists the aggregate types whose state is decoded only while they are
-// busy. Marks are not listed, because the index needs their state.
+// busy. Marks and authors are not listed, because the index needs their state.
 var lazyAggregates = []string{record.Run, record.Environment, record.Event, record.Key, record.Schedule, record.Page}
 
 // EntryOf decodes a stored record. It skips the state of an aggregate with no pending

@@ -97,7 +97,7 @@ func (s *Service) fillCommitsSince(v *events.ChangeView, h *events.CommitHistory
 	for _, i := range fresh {
 		c := h.Commits[i]
 		v.Commits = append(v.Commits, events.Commit{Commit: c.Commit, Subject: c.Subject,
-			Author: cmp.Or(s.o.Definitions.Current().UserByIdentity("git:"+c.Author), "git:"+c.Author)})
+			Author: cmp.Or(s.o.Definitions.Current().UserByAuthor("git:"+c.Author), "git:"+c.Author)})
 	}
 	if !complete {
 		v.Note = "only the newest commits are known"

@@ -314,6 +314,11 @@ var Operations = []Operation{
 			About:    "Lists the artifacts that are marked as bad, newest first.",
 			Answered: object{"marks": []any{object{"artifact": exampleDigest, "by": "marta", "reason": "corrupts orders", "at": "2026-05-04T09:30:00Z"}}}},
 	}},
+	{Verb: events.VerbIdentifyAuthor, contract: handledBy((*Service).identifyAuthor), Noted: true, HTTP: []Route{
+		{ID: "identify-author", Path: "POST /v1/authors", Summary: "Identify an author for all runs",
+			About: "States who a commit address or an account is that Roles does not list. The caller counts as an author of its changes until another user states the same.",
+			Body:  "IdentifyAuthorBody", Sent: object{"author": "git:ana@laptop.example", "as": "user", "user": "ana"}},
+	}},
 	{Verb: events.VerbArtifactMark, contract: handledBy((*Service).markArtifact), Noted: true, HTTP: []Route{
 		{ID: "mark-artifact", Path: "POST /v1/marks", Summary: "Mark an artifact as bad",
 			About: "Keeps an artifact out of the environments that the caller may hold. A mark never blocks an undo or a restart.",

@@ -109,6 +109,7 @@ type Service struct {
 
 	verifications      verificationRunner
 	artifacts          *bus.Artifacts
+	ciIssuers          sync.Map // issuer URL → *ciIssuer
 	createdConsumers   sync.Map // set of [2]string{pool, kind}
 	lastAuditDay       sync.Map // [3]string{kind, name, verb} → date of the last note; see auditOncePerDay
 	reportOpenRuns     openRunCache

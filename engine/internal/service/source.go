@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/url"
@@ -130,7 +131,7 @@ func (s *Service) triggerEventSource(ctx context.Context, st *run.State) (found 
 	if !isEvent {
 		publisher = "user:" + st.RequestedBy // the event router stores events from users under this prefix
 	}
-	id := record.Derive("event", publisher, st.Cause.Source, st.Cause.ID)
+	id := record.Derive("event", cmp.Or(st.Cause.Connection, publisher), st.Cause.Source, st.Cause.ID)
 	if found, known := s.eventSourceCache.get(id); known {
 		return found, nil
 	}

@@ -179,6 +179,9 @@ func parseGitHubRelease(p forgeapi.Payload, _ string) []Event {
 	}
 	list := releaseEvents(p)
 	for i := range list {
+		if action == "released" { // a pre-release may be promoted long after it was published
+			list[i].preferTime(r.Text("updated_at"))
+		}
 		list[i].ID = "release/" + digest(numericID(r.Int("id")), r.Text("tag_name"), r.Text("published_at"), strconv.FormatBool(r.Is("prerelease")))
 		list[i].preferTime(r.Text("updated_at")) // a promotion can be long after the publication
 	}
