@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path"
-	"strings"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
@@ -54,13 +53,15 @@ func extractProgram(img v1.Image, to string) error {
 	if err != nil {
 		return err
 	}
-	command := append(config.Config.Entrypoint, config.Config.Cmd...)
-	if len(command) == 0 {
-		return nil
+	flattened := mutate.Extract(img)
+	index, err := indexFiles(flattened)
+	flattened.Close()
+	if err != nil {
+		return err
 	}
-	name := command[0]
-	if !path.IsAbs(name) {
-		name = path.Join("/", config.Config.WorkingDir, name)
+	name := index.findProgram(config.Config)
+	if name == "" {
+		return nil
 	}
 	files := mutate.Extract(img)
 	defer files.Close()
@@ -72,7 +73,7 @@ func extractProgram(img v1.Image, to string) error {
 		if err != nil {
 			return err
 		}
-		if h.Typeflag == tar.TypeReg && path.Join("/", strings.TrimPrefix(h.Name, "./")) == name {
+		if h.Typeflag == tar.TypeReg && path.Join("/", h.Name) == name {
 			_, err := io.Copy(out, all)
 			return errors.Join(err, out.Close())
 		}
