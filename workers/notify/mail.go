@@ -1,207 +1,202 @@
 package notify
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"html"
-	"mime"
-	"mime/quotedprintable"
+	"io"
 	"net"
-	"net/mail"
-	"net/smtp"
 	"net/textproto"
-	"net/url"
-	"strconv"
+	"slices"
 	"strings"
 	"time"
 
 	shoutsmtp "github.com/nicholas-fedor/shoutrrr/pkg/services/email/smtp"
+	"github.com/wneessen/go-mail"
+	"github.com/wneessen/go-mail/smtp"
 )
 
-// sendMail sends m over SMTP. shoutrrr parses the URL, with all its documented
-// parameters, but the session is handled here: shoutrrr's client dials without the
-// guard, sets no deadline after the greeting, and does not sanitize the subject
-// header.
+// sendMail sends m over SMTP. shoutrrr only parses the URL, because its client dials
+// without the guard and sets no deadline after the greeting.
 func (t target) sendMail(ctx context.Context, g *guard, m message) *failure {
-	c, err := t.mailConfig()
+	c, err := parseMailURL(t.url)
 	if err != nil {
 		return &failure{code: codeURL, text: "invalid URL for service smtp: " + t.redact.clean(err.Error())}
 	}
-	if m.title == "" {
-		m.title = c.Subject
-	}
-	err = deliver(ctx, g, c, m)
+	ctx, cancel := context.WithCancel(ctx) // closes the connection
+	defer cancel()
+	client, err := connectSMTP(ctx, g, c)
+	var rejected []string
 	if err == nil {
-		return nil
+		rejected, err = transmitMail(client, composeMail(c, m))
 	}
-	if text, no := deniedReason(err); no {
-		return &failure{code: codeDenied, text: "smtp: " + text}
+	switch {
+	case err != nil:
+		return t.mailFailure(ctx, c.Host, err)
+	case len(rejected) > 0: // final, so that the others do not get the message again
+		return &failure{code: codeRefused, text: fmt.Sprintf("mail server %s accepted the message for %d of %d recipients and rejected %s",
+			c.Host, len(c.to)-len(rejected), len(c.to), t.redact.clean(strings.Join(rejected, "; ")))}
 	}
-	sendErr := err
-	if ctx.Err() != nil {
-		err = context.Cause(ctx)
-	}
-	if errors.Is(sendErr, errUnanswered) {
-		return &failure{code: codeUnanswered, text: fmt.Sprintf("mail server %s received the message but did not confirm it: %s", c.Host, t.redact.clean(err.Error()))}
-	}
-	f := &failure{code: codeUnreachable, text: fmt.Sprintf("mail server %s: %s", c.Host, t.redact.clean(err.Error())), retryable: true}
-	answer, ok := errors.AsType[*textproto.Error](err)
-	if ok && answer.Code >= 500 || errors.Is(err, errMailPermanent) {
-		f.code, f.retryable = codeRefused, false
-	}
-	return f
+	return nil
 }
-
-// errMailPermanent marks a failure that a retry would not fix.
-var errMailPermanent = errors.New("cannot send")
 
 // errUnanswered means that the whole message was sent but the server did not respond.
 var errUnanswered = errors.New("no response to the message")
 
-func (t target) mailConfig() (*shoutsmtp.Config, error) {
-	u, err := url.Parse(t.url)
-	if err != nil {
-		return nil, errors.New("cannot parse the URL")
+// mailFailure converts the error of an SMTP session to a failure.
+func (t target) mailFailure(ctx context.Context, host string, err error) *failure {
+	if text, no := deniedReason(err); no {
+		return &failure{code: codeDenied, text: "smtp: " + text}
 	}
-	var s shoutsmtp.Service
-	if err := s.Initialize(u, nil); err != nil {
-		return nil, err
+	reason := err
+	if ctx.Err() != nil {
+		reason = context.Cause(ctx)
 	}
-	s.Config.FixEmailTags()
-	for _, a := range append([]string{s.Config.FromAddress}, s.Config.ToAddresses...) {
-		if _, err := mail.ParseAddress(a); err != nil {
-			return nil, fmt.Errorf("%s is not a valid email address", a)
-		}
+	text := t.redact.clean(reason.Error())
+	switch {
+	case errors.Is(err, errUnanswered):
+		return &failure{code: codeUnanswered, text: fmt.Sprintf("mail server %s received the message but did not confirm it: %s", host, text)}
+	case ctx.Err() != nil || isTransientMailError(err):
+		return &failure{code: codeUnreachable, text: fmt.Sprintf("mail server %s: %s", host, text), retryable: true}
 	}
-	return s.Config, nil
+	return &failure{code: codeRefused, text: fmt.Sprintf("mail server %s: %s", host, text)}
 }
 
-// deliver sends m in one SMTP session, to all recipients or none.
-func deliver(ctx context.Context, g *guard, c *shoutsmtp.Config, m message) error {
-	port := strconv.Itoa(int(c.Port))
-	conn, err := g.dial(ctx, "tcp", net.JoinHostPort(c.Host, port), "25", "465", "587", "2525")
-	if err != nil {
-		return err
+// isTransientMailError reports whether err is a temporary rejection or a connection
+// problem. Other errors, such as a server without STARTTLS, need a change of settings.
+func isTransientMailError(err error) bool {
+	if reply, ok := errors.AsType[*textproto.Error](err); ok {
+		return reply.Code < 500
 	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	return errors.As(err, new(net.Error)) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.As(err, new(textproto.ProtocolError)) || errors.As(err, new(*tls.CertificateVerificationError))
+}
+
+// connectSMTP opens an authenticated session, which is closed when ctx is done.
+func connectSMTP(ctx context.Context, g *guard, c mailConfig) (*smtp.Client, error) {
 	secured := &tls.Config{ServerName: c.Host, MinVersion: tls.VersionTLS12, InsecureSkipVerify: c.SkipTLSVerify}
-	if c.Encryption == shoutsmtp.EncImplicitTLS || c.Encryption == shoutsmtp.EncAuto && c.Port == shoutsmtp.ImplicitTLSPort {
-		conn = tls.Client(conn, secured)
+	implicitTLS := c.Encryption == shoutsmtp.EncImplicitTLS || c.Encryption == shoutsmtp.EncAuto && c.Port == shoutsmtp.ImplicitTLSPort
+	policy := mail.TLSOpportunistic
+	switch {
+	case implicitTLS || c.Encryption == shoutsmtp.EncNone || !c.UseStartTLS:
+		policy = mail.NoTLS
+	case c.RequireStartTLS || c.Encryption == shoutsmtp.EncExplicitTLS:
+		policy = mail.TLSMandatory
 	}
-	client, err := smtp.NewClient(conn, c.Host)
+	dial := func(_ context.Context, network, _ string) (net.Conn, error) {
+		conn, err := g.dial(ctx, network, net.JoinHostPort(c.Host, fmt.Sprint(c.Port)), "25", "465", "587", "2525")
+		if err != nil {
+			return nil, err
+		}
+		context.AfterFunc(ctx, func() { conn.Close() })
+		if implicitTLS {
+			return tls.Client(conn, secured), nil
+		}
+		return conn, nil
+	}
+	options := []mail.Option{mail.WithDialContextFunc(dial), mail.WithHELO(c.greetingName()), mail.WithTLSPolicy(policy), mail.WithTLSConfig(secured),
+		mail.WithTimeout(24 * time.Hour)} // ctx limits the session
+	if c.Auth != shoutsmtp.AuthTypes.None {
+		options = append(options, mail.WithSMTPAuthCustom(&negotiatedAuth{config: c}))
+	}
+	client, err := mail.NewClient(c.Host, options...)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer client.Close()
-	if err := client.Hello(clientHost(c)); err != nil {
-		return err
+	return client.DialToSMTPClientWithContext(ctx)
+}
+
+// negotiatedAuth authenticates with the URL's mechanism, or else one that the server
+// offers. The library's own choice prefers NTLM and CRAM-MD5, which many servers offer
+// but cannot verify for every account.
+type negotiatedAuth struct {
+	smtp.Auth
+	config mailConfig
+}
+
+func (a *negotiatedAuth) Start(server *smtp.ServerInfo) (string, []byte, error) {
+	c := a.config
+	for _, mechanism := range []string{"PLAIN", "LOGIN", "CRAM-MD5"} {
+		if c.mechanism == "" && slices.ContainsFunc(server.Auth, func(offered string) bool { return strings.EqualFold(offered, mechanism) }) {
+			c.mechanism = mechanism
+		}
 	}
-	if err := startTLS(client, c, secured); err != nil {
-		return err
+	switch c.mechanism {
+	case "LOGIN":
+		a.Auth = smtp.LoginAuth(c.Username, c.Password, c.Host, false)
+	case "CRAM-MD5":
+		a.Auth = smtp.CRAMMD5Auth(c.Username, c.Password)
+	case "XOAUTH2":
+		a.Auth = smtp.XOAuth2Auth(c.Username, c.Password)
+	default:
+		a.Auth = smtp.PlainAuth("", c.Username, c.Password, c.Host, false)
 	}
-	if err := authenticate(client, c); err != nil {
-		return err
+	return a.Auth.Start(server)
+}
+
+// transmitMail sends msg and describes the recipients that the server rejected
+// permanently. The library's Send would deliver to nobody in that case. After a temporary
+// rejection nothing is sent, so that a retry creates no duplicates.
+func transmitMail(client *smtp.Client, msg *mail.Msg) (rejected []string, err error) {
+	from, err := msg.GetSender(false)
+	if err != nil {
+		return nil, err
 	}
-	if err := client.Mail(c.FromAddress); err != nil {
-		return err
+	recipients, err := msg.GetRecipients()
+	if err != nil {
+		return nil, err
 	}
-	for _, to := range c.ToAddresses {
+	if err := client.Mail(from); err != nil {
+		return nil, err
+	}
+	for i, to := range recipients {
 		if err := client.Rcpt(to); err != nil {
-			return err
+			if rejected = append(rejected, fmt.Sprintf("recipient %d: %v", i+1, err)); isTransientMailError(err) || len(rejected) == len(recipients) {
+				return nil, err
+			}
 		}
 	}
 	w, err := client.Data()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if _, err := w.Write(composeMail(c, m, time.Now())); err != nil {
-		return err
+	if _, err := msg.WriteTo(w); err != nil {
+		return nil, err
 	}
 	if err := w.Close(); err != nil {
 		if _, answered := errors.AsType[*textproto.Error](err); answered {
-			return err
+			return nil, err
 		}
-		return fmt.Errorf("%w: %w", errUnanswered, err)
+		return nil, fmt.Errorf("%w: %w", errUnanswered, err)
 	}
 	_ = client.Quit() // the server already accepted the message
-	return nil
+	return rejected, nil
 }
 
-func clientHost(c *shoutsmtp.Config) string {
-	if c.ClientHost == "" || c.ClientHost == "auto" {
-		return "localhost"
-	}
-	return c.ClientHost
-}
-
-func startTLS(client *smtp.Client, c *shoutsmtp.Config, secured *tls.Config) error {
-	if _, is := client.TLSConnectionState(); is || c.Encryption == shoutsmtp.EncNone || !c.UseStartTLS {
-		return nil
-	}
-	if ok, _ := client.Extension("STARTTLS"); ok {
-		return client.StartTLS(secured)
-	}
-	if c.RequireStartTLS || c.Encryption == shoutsmtp.EncExplicitTLS {
-		return fmt.Errorf("%w: the server does not offer STARTTLS encryption, which the URL requires", errMailPermanent)
-	}
-	return nil
-}
-
-func authenticate(client *smtp.Client, c *shoutsmtp.Config) error {
-	var auth smtp.Auth
-	switch c.Auth {
-	case shoutsmtp.AuthTypes.None:
-		return nil
-	case shoutsmtp.AuthTypes.CRAMMD5:
-		auth = smtp.CRAMMD5Auth(c.Username, c.Password)
-	case shoutsmtp.AuthTypes.OAuth2:
-		auth = shoutsmtp.OAuth2Auth(c.Username, c.Password)
-	default:
-		auth = smtp.PlainAuth("", c.Username, c.Password, c.Host)
-	}
-	err := client.Auth(auth)
-	if err == nil {
-		return nil
-	}
-	if _, ok := errors.AsType[*textproto.Error](err); ok {
-		return err
-	}
-	if _, ok := errors.AsType[net.Error](err); ok {
-		return err
-	}
-	return fmt.Errorf("%w: %w", errMailPermanent, err) // a client-side error, such as declining to send a password in plaintext
-}
+// maxSubject is the length of a subject in characters. A header is folded only between
+// words, and a line has at most 998 bytes.
+const maxSubject = 900
 
 // composeMail builds the email. Its Message-ID is derived from the task ID, so that a
 // duplicate from a retry can be recognized.
-func composeMail(c *shoutsmtp.Config, m message, now time.Time) []byte {
-	var b bytes.Buffer
-	header := func(name, value string) {
-		b.WriteString(name + ": " + strings.Join(strings.Fields(printable(value)), " ") + "\r\n")
+func composeMail(c mailConfig, m message) *mail.Msg {
+	if m.title == "" {
+		m.title = strings.Join(strings.Fields(printable(c.Subject)), " ")
 	}
-	_, domain, _ := strings.Cut(c.FromAddress, "@")
 	id := sha256.Sum256([]byte(m.id + "\x00" + m.channel))
-	kind, text := "text/plain", m.text
+	msg := mail.NewMsg(mail.WithNoDefaultUserAgent())
+	msg.FromMailAddress(c.from)
+	msg.ToMailAddress(c.to...)
+	msg.Subject(truncate(m.title, maxSubject, runeUnits))
+	msg.SetMessageIDWithValue(fmt.Sprintf("%x%s", id[:16], c.from.Address[strings.LastIndexByte(c.from.Address, '@'):]))
+	msg.SetGenHeader("Auto-Submitted", "auto-generated")
 	if c.UseHTML {
-		kind, text = "text/html", "<pre>"+html.EscapeString(text)+"</pre>"
+		msg.SetBodyString(mail.TypeTextHTML, "<pre>"+html.EscapeString(m.text)+"</pre>")
+	} else {
+		msg.SetBodyString(mail.TypeTextPlain, m.text)
 	}
-	header("From", (&mail.Address{Name: c.FromName, Address: c.FromAddress}).String())
-	header("To", strings.Join(c.ToAddresses, ", "))
-	header("Subject", mime.QEncoding.Encode("utf-8", m.title))
-	header("Date", now.Format(time.RFC1123Z))
-	header("Message-ID", fmt.Sprintf("<%x@%s>", id[:16], domain))
-	header("Auto-Submitted", "auto-generated")
-	header("MIME-Version", "1.0")
-	header("Content-Type", kind+"; charset=utf-8")
-	header("Content-Transfer-Encoding", "quoted-printable")
-	b.WriteString("\r\n")
-	w := quotedprintable.NewWriter(&b)
-	w.Write([]byte(text)) // writes to a bytes.Buffer never fail
-	w.Close()
-	return b.Bytes()
+	return msg
 }

@@ -82,6 +82,10 @@ func (t target) callService(ctx context.Context, trip *attemptTransport, m messa
 			err = fmt.Errorf("the service's client failed: %v", r)
 		}
 	}()
+	if t.workflow {
+		trip.ready.Store(true)
+		return postToWorkflow(ctx, trip.client(), t.url, workflowBody(m))
+	}
 	service, err := t.openService(trip)
 	if err != nil {
 		return err
@@ -141,6 +145,9 @@ func (t target) classifyError(trip *attemptTransport, err error) *failure {
 		return &failure{code: codeUnreachable, text: fmt.Sprintf("cannot reach %s: %s", seen.host, t.networkErrorReason(seen.err)), retryable: true}
 	case seen.status >= 400:
 		f := &failure{code: codeRefused, text: fmt.Sprintf("%s returned %s", seen.host, seen.statusText())}
+		if seen.reason != "" {
+			f.text += ": " + t.redact.clean(seen.reason)
+		}
 		if isTransientStatus(seen.status) {
 			f.code, f.retryable, f.retryAfter = codeUnreachable, true, seen.retryAfter
 		}

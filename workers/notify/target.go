@@ -16,6 +16,8 @@ type target struct {
 	dialect string // the service that renders the text; for a chat webhook, the chat service
 	url     string // in shoutrrr's format; secret
 	redact  *redactor
+
+	workflow bool // url is the unchanged URL of a Teams or Power Automate workflow
 }
 
 // parseTarget parses a channel URL. Its errors contain no part of the URL except the scheme.
@@ -31,6 +33,9 @@ func parseTarget(secret string) (target, error) {
 		lowercaseOptions(u)
 		t.url = u.String()
 	case "http", "https":
+		if t.recognizeChat(u) {
+			return t, nil
+		}
 		t.service, t.url = "webhook", webhookURL(u, scheme)
 	case "webhook":
 		if inner != "http" && inner != "https" {

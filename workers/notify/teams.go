@@ -24,7 +24,25 @@ func sendTeams(ctx context.Context, client *http.Client, c *teams.Config, m mess
 	if m.title == "" {
 		m.title = c.Title
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.Host, bytes.NewReader(teamsCard(m)))
+	return postToWorkflow(ctx, client, c.Host, teamsCard(m))
+}
+
+// workflowBody returns the request for a pasted workflow URL. The URL does not show
+// whether the workflow posts a card to Teams or reads the fields of a plain webhook, so
+// the request has both.
+func workflowBody(m message) []byte {
+	var body map[string]any
+	_ = json.Unmarshal(teamsCard(target{service: "teams", dialect: "teams"}.formatMessage(m)), &body) // teamsCard returns valid JSON
+	plain := target{service: "webhook", dialect: "webhook"}.formatMessage(m)
+	if body["message"] = plain.text; plain.title != "" {
+		body["title"] = plain.title
+	}
+	text, _ := json.Marshal(body) // encoding decoded JSON and strings never fails
+	return text
+}
+
+func postToWorkflow(ctx context.Context, client *http.Client, url string, body []byte) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -46,6 +47,7 @@ type requestOutcome struct {
 	sent       bool          // the request carried the message and was fully written
 	err        error
 	denied     string
+	reason     string // the service's explanation of an error status; not redacted
 }
 
 // succeeded reports whether the request got a successful response.
@@ -140,10 +142,13 @@ func (t *attemptTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	default:
 		s.status = res.StatusCode
 		s.retryAfter = retryAfter(res.Header.Get("Retry-After"), time.Now())
-		if res.StatusCode == http.StatusTooManyRequests {
+		if res.StatusCode >= 400 {
 			body, _ := io.ReadAll(res.Body) // already buffered, so this cannot fail
 			res.Body = io.NopCloser(bytes.NewReader(body))
-			s.retryAfter = max(s.retryAfter, retryAfterFromBody(body))
+			s.reason = reasonFromBody(body)
+			if res.StatusCode == http.StatusTooManyRequests {
+				s.retryAfter = max(s.retryAfter, retryAfterFromBody(body))
+			}
 		}
 	}
 	t.record(s)
@@ -179,6 +184,28 @@ func (t *attemptTransport) exchange(req *http.Request) (*http.Response, error) {
 	res.Body = io.NopCloser(bytes.NewReader(body))
 	res.ContentLength = int64(len(body))
 	return res, nil
+}
+
+// errorCode matches a response that is only a code, such as Slack's channel_not_found.
+var errorCode = regexp.MustCompile(`^[a-z]+(_[a-z]+)+$`)
+
+// reasonFromBody returns the explanation in an error response, or "". It reads only the
+// fields that chat services use, so that other pages are not copied into a run.
+func reasonFromBody(body []byte) string {
+	if body = bytes.TrimSpace(body); len(body) < 100 && errorCode.Match(body) {
+		return string(body)
+	}
+	var fields map[string]any
+	_ = json.Unmarshal(body, &fields) // on error, there are no fields
+	if inner, ok := fields["error"].(map[string]any); ok {
+		fields = inner
+	}
+	for _, name := range []string{"description", "message", "error", "msg"} {
+		if text, _ := fields[name].(string); text != "" {
+			return text
+		}
+	}
+	return ""
 }
 
 // maxRetryAfter caps the retry delay that a service can request.
