@@ -12,6 +12,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/internal/blank"
+	"github.com/penstock-cd/penstock/workers/internal/secret"
 	"github.com/penstock-cd/penstock/workers/internal/traceparent"
 )
 
@@ -229,8 +230,10 @@ func (a *attempt) execute(ctx context.Context) events.Result {
 	out.setMasker(a.blanker.Load())
 	var private string
 	defer func() { a.removeDir(private) }()
-	result := a.handle(traceparent.With(ctx, a.task.Trace), &Job{Task: a.unmasked(), Dir: dir, Stdout: out.writer("stdout"), Stderr: out.writer("stderr"),
-		Note: out.writer("worker"), Artifacts: a.w.Conn.Artifacts(), Progress: a.setProgress, rest: a.rest,
+	note := out.writer("worker")
+	leases := secret.NewLeases(note)
+	result := a.handle(leases.Attach(traceparent.With(ctx, a.task.Trace)), &Job{Task: a.unmasked(), Dir: dir, Stdout: out.writer("stdout"), Stderr: out.writer("stderr"),
+		Note: note, leases: leases, Artifacts: a.w.Conn.Artifacts(), Progress: a.setProgress, rest: a.rest,
 		maskSecrets: func(values map[string]string) {
 			a.blanker.Store(blank.New(a.secrets, values))
 			out.setMasker(a.blanker.Load())
@@ -241,6 +244,7 @@ func (a *attempt) execute(ctx context.Context) events.Result {
 			}
 			return private, err
 		}})
+	leases.Close()
 	out.close()
 	a.log.Debug("task ended", "outcome", result.Outcome)
 	return a.maskResult(result)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers/internal/repeat"
+	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
 // Run processes tasks until ctx ends and then drains: it stops fetching, lets
@@ -27,6 +28,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	}
 	defer dir.close()
 	w.dir = dir.path
+	secret.RenewVaultToken()
 	// Tasks outlive ctx. They run until they finish or the work context is
 	// canceled.
 	work, stop := context.WithCancelCause(context.WithoutCancel(ctx))

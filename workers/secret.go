@@ -14,12 +14,13 @@ import (
 // Secrets returns the values of the environment secrets that the task's state
 // lists, by name. After the call, they are masked in everything that the task
 // prints, reports and returns. Any error is an *events.TaskError that can be
-// used in the result.
+// used in the result. A Worker renews the leases of dynamic Vault secrets until
+// the task ends.
 func (j *Job) Secrets(ctx context.Context) (map[string]string, error) {
 	if j.Environment == nil || len(j.Environment.Secrets) == 0 || j.secrets != nil {
 		return j.secrets, nil
 	}
-	values, err := secret.ResolveAll(ctx, j.Environment.Secrets)
+	values, err := secret.ResolveAll(j.leases.Attach(ctx), j.Environment.Secrets)
 	if err != nil {
 		return nil, err
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
 // Handler runs the tasks of one kind.
@@ -58,6 +59,7 @@ type Job struct {
 	Progress func(line string)
 
 	secrets     map[string]string       // cached result of Secrets
+	leases      *secret.Leases          // renews dynamic secrets; nil outside of a Worker
 	maskSecrets func(map[string]string) // masks the values in later output; nil outside of a Worker
 	privateDir  func() (string, error)  // returns a directory that is removed with the task; nil outside of a Worker
 	rest        func()                  // see Rest; nil outside of a Worker

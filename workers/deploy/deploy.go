@@ -35,6 +35,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/targets"
 	"github.com/penstock-cd/penstock/workers"
+	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
 // Kind is the task kind of this worker.
@@ -102,12 +103,23 @@ func (h *handler) Do(ctx context.Context, job *workers.Job) events.Result {
 		return failWithoutChanges("invalid_target", cannotPlanMessage(job.Environment), false)
 	}
 	if !r.Removes() {
-		r.Values, err = job.Secrets(ctx)
+		r.Values, err = job.Secrets(secretsContext(ctx, job.Environment))
 	}
 	if failed, ok := errors.AsType[*events.TaskError](err); ok && r.Undo == "" && ctx.Err() == nil { // a rollback continues with what the target already has
 		return failWithoutChanges(failed.Code, failed.Message, failed.Retryable)
 	}
 	return withURL(driver.Deploy(ctx, r, job.Artifacts, to))
+}
+
+// secretsContext returns the context for reading a deployment's secrets. These targets
+// hand them to the application; the others use them only during the task.
+func secretsContext(ctx context.Context, e *events.TaskEnvironment) context.Context {
+	for _, kind := range []string{"local", "docker", "kubernetes"} {
+		if _, ok := e.Target[kind]; ok {
+			return secret.ForApplication(ctx)
+		}
+	}
+	return ctx
 }
 
 // withURL sets the required output "url" to "" if the driver reported none, as for a

@@ -62,10 +62,10 @@ func (d *Remote) Status(ctx context.Context, r deploy.Request) (st State, err er
 	if err = d.get(ctx, r, "/v1/status", &st); err != nil {
 		return st, err
 	}
-	values := map[string]string{}
+	values, reading := map[string]string{}, secret.Together(secret.ForApplication(ctx))
 	for _, reference := range r.Secrets { // only these: the host must not choose which secrets it gets
 		if slices.Contains(st.Lacks, reference) {
-			if value, err := secret.Resolve(ctx, reference); err == nil { // on error, the next call retries
+			if value, err := secret.Resolve(reading, reference); err == nil { // on error, the next call retries
 				values[reference] = value
 			}
 		}

@@ -77,16 +77,30 @@ func (s *secretCache) redactText(text string) string {
 	return blank.New(values).Text(text)
 }
 
+// allFresh reports whether all references were resolved within secretTTL. Otherwise they
+// are all resolved again, so that a user name and its password change together.
+func (s *secretCache) allFresh(references map[string]string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, reference := range references {
+		if time.Since(s.values[reference].at) >= secretTTL {
+			return false
+		}
+	}
+	return true
+}
+
 // resolve returns the secret values for a release. It falls back to the cached value of
 // one that cannot be read, so that an instance can restart while a vault is down.
 func (s *secretCache) resolve(ctx context.Context, r deploy.Release, log *slog.Logger) (map[string]string, error) {
-	values := map[string]string{}
+	ctx = secret.Together(secret.ForApplication(ctx))
+	values, fresh := map[string]string{}, s.allFresh(r.Secrets)
 	for name, reference := range r.Secrets {
 		s.mu.Lock()
 		k, ok := s.values[reference]
 		s.mu.Unlock()
 		values[name] = k.value
-		if ok && time.Since(k.at) < secretTTL {
+		if fresh {
 			continue
 		}
 		now, err := secret.ResolveAll(ctx, map[string]string{name: reference})

@@ -37,12 +37,14 @@ const (
 	CodeNotAllowed  = "secret_not_allowed" // the worker is not configured to read the secret
 	codeDenied      = "secret_denied"      // the secret store denied access
 	codeMissing     = "secret_missing"     // the secret does not exist or is unusable
+	codeLeased      = "secret_leased"      // the secret would expire while an application uses it
 	codeUnavailable = "secret_unavailable" // the secret cannot be read right now
 )
 
 // Limits on resolving a secret.
 const (
 	maxSize        = 64 << 10         // bytes, the same as for secret inputs; an environment variable can hold 128 KiB
+	maxRawSize     = maxSize + 5      // with a byte order mark and a line ending
 	resolveTimeout = 30 * time.Second // per secret
 )
 
@@ -91,12 +93,13 @@ func resolve(ctx context.Context, reference, rest string, read func(context.Cont
 	ctx, cancel := context.WithTimeoutCause(ctx, resolveTimeout, fmt.Errorf("no response within %s", resolveTimeout))
 	defer cancel()
 	value, err := read(ctx, rest)
-	value = strings.TrimSuffix(strings.TrimSuffix(value, "\n"), "\r")
+	truncated := len(value) > maxRawSize
+	value = strings.TrimSuffix(strings.TrimSuffix(withoutByteOrderMark(value), "\n"), "\r")
 	switch {
 	case err != nil:
 	case strings.TrimSpace(value) == "":
 		err = fail(codeMissing, "the value is empty")
-	case len(value) > maxSize:
+	case truncated || len(value) > maxSize:
 		err = fail(codeMissing, "the value exceeds %d KiB", maxSize>>10)
 	case strings.Contains(value, "\x00"):
 		err = fail(codeMissing, "the value contains a NUL byte, which an environment variable cannot hold; store it as base64")
@@ -109,6 +112,17 @@ func resolve(ctx context.Context, reference, rest string, read func(context.Cont
 		e.Message = reference + ": " + e.Message
 	}
 	return "", err
+}
+
+// withoutByteOrderMark removes the mark that Windows editors and shells write, and
+// converts UTF-16 to UTF-8. Other bytes are kept, because a secret need not be text.
+func withoutByteOrderMark(value string) string {
+	if strings.Contains(value, "\x00") {
+		if text, err := events.Text([]byte(value)); err == nil {
+			return string(text)
+		}
+	}
+	return strings.TrimPrefix(value, "\ufeff")
 }
 
 // reservedVariables matches the variables that hold the worker's own
@@ -144,7 +158,7 @@ func fromFile(_ context.Context, path string) (string, error) {
 		return "", fail(codeMissing, "cannot read the file: %v", errors.Unwrap(err))
 	}
 	defer f.Close()
-	value, err := io.ReadAll(io.LimitReader(f, maxSize+2))
+	value, err := io.ReadAll(io.LimitReader(f, maxRawSize+1))
 	if err != nil {
 		return "", fail(codeMissing, "cannot read the file: %v", errors.Unwrap(err))
 	}
@@ -187,6 +201,6 @@ func fromProgram(ctx context.Context, command string) (string, error) {
 type limitedBuffer struct{ bytes.Buffer }
 
 func (l *limitedBuffer) Write(p []byte) (int, error) {
-	l.Buffer.Write(p[:min(len(p), max(0, maxSize+2-l.Len()))])
+	l.Buffer.Write(p[:min(len(p), max(0, maxRawSize+1-l.Len()))])
 	return len(p), nil
 }

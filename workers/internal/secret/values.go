@@ -17,7 +17,9 @@ import (
 )
 
 // ResolveAll resolves references and returns their values under the same keys.
+// Each Vault path is read once.
 func ResolveAll(ctx context.Context, references map[string]string) (map[string]string, error) {
+	ctx = Together(ctx)
 	values := make(map[string]string, len(references))
 	for _, name := range slices.Sorted(maps.Keys(references)) {
 		value, err := Resolve(ctx, references[name])
