@@ -47,6 +47,9 @@ type Me struct {
 	Groups     []string   `json:"groups,omitempty"`    // the user's groups, as verified at sign-in
 	Grants     []Grant    `json:"grants,omitempty"`    // the user's permissions
 	ExpiresAt  *time.Time `json:"expiresAt,omitempty"` // when the credential expires; omitted if it does not
+
+	ReportedGroups []string `json:"reportedGroups,omitempty"` // all groups from the latest sign-in, including those without a role
+	GroupsProblem  string   `json:"groupsProblem,omitempty"`  // why the groups are unknown: "overage" or "unavailable"
 }
 
 // Wide is a permission that grants more than it states.

@@ -36,17 +36,24 @@ type SignInLink struct {
 // Session is a user's sign-in session. It expires at EndsAt or after a period of
 // inactivity.
 type Session struct {
-	ID         string    `json:"id"`
-	Kind       string    `json:"kind"` // kind of principal: "user" or "admin"
-	Name       string    `json:"name"`
-	For        string    `json:"for"`
-	By         string    `json:"by"` // how the user authenticated: "credential", or an OpenID provider
-	Agent      string    `json:"agent,omitempty"`
-	Groups     []string  `json:"groups,omitempty"` // groups reported by the provider, such as "oidc:release-managers"
-	BeganAt    time.Time `json:"beganAt"`
-	EndsAt     time.Time `json:"endsAt"`
-	LastUsedAt time.Time `json:"lastUsedAt"` // accurate to a few minutes
+	ID            string    `json:"id"`
+	Kind          string    `json:"kind"` // kind of principal: "user" or "admin"
+	Name          string    `json:"name"`
+	For           string    `json:"for"`
+	By            string    `json:"by"` // how the user authenticated: "credential", or an OpenID provider
+	Agent         string    `json:"agent,omitempty"`
+	Groups        []string  `json:"groups,omitempty"`        // groups reported by the provider, such as "oidc:release-managers"
+	GroupsProblem string    `json:"groupsProblem,omitempty"` // why the provider's groups are unknown: "overage" or "unavailable"
+	BeganAt       time.Time `json:"beganAt"`
+	EndsAt        time.Time `json:"endsAt"`
+	LastUsedAt    time.Time `json:"lastUsedAt"` // accurate to a few minutes
 }
+
+// Reasons why a user's groups are unknown. The user then has no groups.
+const (
+	GroupsOverage     = "overage"     // the user has more groups than the provider puts in a token
+	GroupsUnavailable = "unavailable" // the provider's userinfo endpoint failed
+)
 
 // ListSessions lists sessions.
 type ListSessions struct {

@@ -16,7 +16,7 @@ func TestLogin_OpenIDProvider(t *testing.T) {
 	newFakeEngine(t) // called only to set up an empty home directory
 	t.Setenv("PENSTOCK_CREDENTIAL", "")
 	p := openid.New(t)
-	p.Is(map[string]any{"sub": "1", "email": "marta@acme.example", "groups": []string{"leads"}})
+	p.Is(map[string]any{"sub": "1", "email": "marta@acme.example", "email_verified": true, "groups": []string{"leads"}})
 	dir := t.TempDir()
 	at := running.Engine(t, engine.Options{Dir: dir, Owned: true, Sync: "lazy", Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0",
 		OIDC: engine.OIDC{Issuer: p.URL, Client: openid.Client, Secret: openid.Secret}}).Info().HTTP

@@ -25,7 +25,7 @@ import (
 func (a *app) serverCommand() *cobra.Command {
 	o := engine.Options{}
 	var debug, noRemember bool
-	var secret, oidcSecret string
+	var secret, oidcSecret, oidcDeviceSecret string
 	cmd := &cobra.Command{
 		Use:   "server",
 		Short: "Run the engine, with an embedded or external NATS server",
@@ -58,6 +58,12 @@ repository is polled every minute, and immediately after a webhook to
 			if o.OIDC.Secret, err = readSecretFile("--oidc-secret-file", oidcSecret); err != nil {
 				return err
 			}
+			if o.OIDC.DeviceSecret, err = readSecretFile("--oidc-device-secret-file", oidcDeviceSecret); err != nil {
+				return err
+			}
+			if o.OIDC.DeviceClient != "" && o.OIDC.Issuer == "" || o.OIDC.DeviceSecret != "" && o.OIDC.DeviceClient == "" {
+				return usagef("--oidc-device-secret-file requires --oidc-device-client, which requires --oidc-issuer")
+			}
 			if (o.OIDC.Issuer == "") != (o.OIDC.Client == "") {
 				return usagef("--oidc-issuer and --oidc-client must be set together")
 			}
@@ -78,6 +84,9 @@ repository is polled every minute, and immediately after a webhook to
 	f.StringVar(&o.OIDC.NameClaim, "oidc-username-claim", "email", "`CLAIM` that contains the user name used in Roles")
 	f.StringVar(&o.OIDC.GroupsClaim, "oidc-groups-claim", "groups", "`CLAIM` that contains the user's groups, which Roles refer to as oidc:GROUP")
 	f.StringSliceVar(&o.OIDC.Scopes, "oidc-scopes", nil, "`SCOPES` to request (default openid,profile,email)")
+	f.BoolVar(&o.OIDC.TrustEmail, "oidc-trust-email", false, "accept email addresses that the OpenID provider does not mark as verified or unverified")
+	f.StringVar(&o.OIDC.DeviceClient, "oidc-device-client", "", "client `ID` for penstock login, if the OpenID provider requires a separate or public client")
+	f.StringVar(&oidcDeviceSecret, "oidc-device-secret-file", "", "`FILE` with the secret of --oidc-device-client, if it has one")
 	f.StringVar(&o.TLSCert, "tls-cert", "", "PEM `FILE` with the TLS certificate and chain for both listeners; reloaded when it changes")
 	f.StringVar(&o.TLSKey, "tls-key", "", "`FILE` with the private key for --tls-cert")
 	f.StringVar(&o.TLSCA, "tls-ca", "", "`FILE` with the CA for --tls-cert, to include in credentials if clients do not already trust it")

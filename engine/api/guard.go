@@ -90,7 +90,7 @@ func (s *server) middleware() http.Handler {
 			return
 		}
 		if id, isRun := strings.CutPrefix(r.URL.Path, "/v1/runs/"); isRun && !strings.Contains(id, "/") && s.o.Console != nil && isBrowserRequest(r) && r.Header.Get("Authorization") == "" {
-			http.Redirect(rec, r, "/runs/"+url.PathEscape(id), http.StatusFound) // notifications may link to the API URL of a run
+			http.Redirect(rec, r, service.BasePath(s.o.URL)+"/runs/"+url.PathEscape(id), http.StatusFound) // notifications may link to the API URL of a run
 			return
 		}
 		if p := s.authorizeRequest(r, route); p != nil {

@@ -128,7 +128,7 @@ func (s *server) serveOperation(w http.ResponseWriter, r *http.Request, o *opera
 			return err
 		}
 		status = http.StatusCreated
-		h.Set("Location", "/v1/runs/"+url.PathEscape(run.ID))
+		h.Set("Location", service.BasePath(s.o.URL)+"/v1/runs/"+url.PathEscape(run.ID))
 	}
 	if form := resultRenderers[o.Verb]; form != nil {
 		if result, err = form(h, r.Header.Get("Accept"), result); err != nil {

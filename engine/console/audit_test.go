@@ -126,7 +126,6 @@ func TestVerification_RunsInBackground(t *testing.T) {
 func TestProfilePage_ListsPermissions(t *testing.T) {
 	t.Parallel()
 	grants := []events.Grant{{Who: "marta", May: []string{"run.read", "run.approve"}, For: "workflows shop-*", Roles: []string{"release-manager"}, File: "people.yaml", Line: 3}}
-	assertPageShows(t, httpGet(newTestConsole(fakeService{events.VerbAccess: events.Access{Grants: grants}}), "marta's", "/me"), "release-manager", "Sign out", "run.read, run.approve", "workflows shop-*", "people.yaml:3")
-	unknown := events.Answer{Status: events.StatusError, Code: events.CodeNotFound, Reason: "no role names marta"}
-	assertPageShows(t, httpGet(newTestConsole(fakeService{events.VerbAccess: unknown}), "marta's", "/me"), "Sign out", "You have no role yet")
+	assertPageShows(t, httpGet(newTestConsole(fakeService{events.VerbMe: events.Me{Roles: []string{"release-manager"}, Grants: grants}}), "marta's", "/me"), "release-manager", "Sign out", "run.read, run.approve", "workflows shop-*", "people.yaml:3")
+	assertPageShows(t, httpGet(newTestConsole(fakeService{events.VerbMe: events.Me{}}), "marta's", "/me"), "Sign out", "You have no role yet")
 }

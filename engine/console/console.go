@@ -68,6 +68,7 @@ var staticFiles embed.FS
 type console struct {
 	opts            Options
 	mux             *http.ServeMux
+	basePath        string // the path of opts.URL; see base_path.go
 	assetVersion    string // hash of the static files, for cache busting
 	definitionCache catalogCache
 	logIndexes      logIndexCache
@@ -81,7 +82,7 @@ func New(o Options) http.Handler {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	c := &console{opts: o, mux: http.NewServeMux(), assetVersion: hashFiles(staticFiles), provider: newOIDCProvider(o.OIDC)}
+	c := &console{opts: o, mux: http.NewServeMux(), basePath: service.BasePath(o.URL), assetVersion: hashFiles(staticFiles), provider: newOIDCProvider(o.OIDC, o.Log)}
 	c.mux.Handle("GET /static/", gzhttp.GzipHandler(http.HandlerFunc(c.serveStatic)))
 	c.registerSessionRoutes()
 	c.registerRoutes()
@@ -92,7 +93,7 @@ func New(o Options) http.Handler {
 		h.Set("X-Frame-Options", "DENY")
 		h.Set("Referrer-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
-		c.mux.ServeHTTP(w, r)
+		c.serve(w, r)
 	})
 }
 

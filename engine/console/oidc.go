@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"slices"
@@ -28,18 +29,25 @@ type OIDC struct {
 	NameClaim      string   // claim that holds the username; defaults to email
 	GroupsClaim    string   // defaults to groups
 	Scopes         []string // defaults to openid, profile and email
+	// TrustEmail accepts an email address as a username even if the provider does not say
+	// whether it is verified.
+	TrustEmail bool
+	// DeviceClient is the client for CLI sign-ins, if the provider does not allow Client to
+	// use the device flow. DeviceSecret is empty for a public client.
+	DeviceClient, DeviceSecret string
 }
 
 // oidcProvider is a client for an OpenID Connect issuer.
 type oidcProvider struct {
 	OIDC
 	client *http.Client
+	log    *slog.Logger
 
 	mu         sync.Mutex
 	discovered *oidc.Provider // nil until discovery succeeds
 }
 
-func newOIDCProvider(o OIDC) *oidcProvider {
+func newOIDCProvider(o OIDC, log *slog.Logger) *oidcProvider {
 	if o.Issuer == "" {
 		return nil
 	}
@@ -47,7 +55,10 @@ func newOIDCProvider(o OIDC) *oidcProvider {
 	if len(o.Scopes) == 0 {
 		o.Scopes = []string{oidc.ScopeOpenID, "profile", "email"}
 	}
-	return &oidcProvider{OIDC: o, client: &http.Client{Timeout: 10 * time.Second}}
+	if o.DeviceClient == "" {
+		o.DeviceClient, o.DeviceSecret = o.Client, o.Secret
+	}
+	return &oidcProvider{OIDC: o, log: log, client: &http.Client{Timeout: 10 * time.Second}}
 }
 
 // discover fetches and caches the provider's discovery document. It runs on first
@@ -68,7 +79,18 @@ func (p *oidcProvider) discover() (*oidc.Provider, error) {
 	return found, nil
 }
 
-func (p *oidcProvider) oauthConfig(found *oidc.Provider, redirectURL string) *oauth2.Config {
+// browserConfig returns the client for the authorization code flow.
+func (p *oidcProvider) browserConfig(found *oidc.Provider, redirectURL string) *oauth2.Config {
+	return &oauth2.Config{ClientID: p.Client, ClientSecret: p.Secret, Endpoint: endpointFor(found, p.Secret), RedirectURL: redirectURL, Scopes: p.Scopes}
+}
+
+// deviceConfig returns the client for the device flow.
+func (p *oidcProvider) deviceConfig(found *oidc.Provider) *oauth2.Config {
+	return &oauth2.Config{ClientID: p.DeviceClient, ClientSecret: p.DeviceSecret, Endpoint: endpointFor(found, p.DeviceSecret), Scopes: p.Scopes}
+}
+
+// endpointFor returns the provider's endpoints for a client with the given secret.
+func endpointFor(found *oidc.Provider, secret string) oauth2.Endpoint {
 	at := found.Endpoint()
 	var metadata struct {
 		Methods []string `json:"token_endpoint_auth_methods_supported"`
@@ -77,10 +99,10 @@ func (p *oidcProvider) oauthConfig(found *oidc.Provider, redirectURL string) *oa
 	// Auto-detecting the auth style could send two requests, and an authorization code
 	// is valid only once.
 	at.AuthStyle = oauth2.AuthStyleInHeader
-	if p.Secret == "" || len(metadata.Methods) > 0 && !slices.Contains(metadata.Methods, "client_secret_basic") {
+	if secret == "" || len(metadata.Methods) > 0 && !slices.Contains(metadata.Methods, "client_secret_basic") {
 		at.AuthStyle = oauth2.AuthStyleInParams
 	}
-	return &oauth2.Config{ClientID: p.Client, ClientSecret: p.Secret, Endpoint: at, RedirectURL: redirectURL, Scopes: p.Scopes}
+	return at
 }
 
 // signInAttempt is an OpenID sign-in that is in progress. It is stored in a cookie.
@@ -118,7 +140,7 @@ func (c *console) redirectToProvider(w http.ResponseWriter, r *http.Request) {
 	text, _ := json.Marshal(a) // cannot fail: all fields are strings
 	base := c.baseURL(r)
 	setCookie(w, strings.HasPrefix(base, "https:"), attemptCookie, base64.RawURLEncoding.EncodeToString(text), int(attemptTTL.Seconds()))
-	at := c.provider.oauthConfig(found, base+callbackPath).AuthCodeURL(a.State, oidc.Nonce(a.Nonce), oauth2.S256ChallengeOption(a.Verifier))
+	at := c.provider.browserConfig(found, base+callbackPath).AuthCodeURL(a.State, oidc.Nonce(a.Nonce), oauth2.S256ChallengeOption(a.Verifier))
 	http.Redirect(w, r, at, http.StatusSeeOther)
 }
 
@@ -133,7 +155,7 @@ func (c *console) handleOIDCCallback(w http.ResponseWriter, r *http.Request) {
 			var secret string
 			if secret, err = c.opts.Login(r.Context(), who, userAgent(r)); err == nil {
 				setCookie(w, https, sessionCookie, secret, 0)
-				http.Redirect(w, r, safeRedirectPath(a.To), http.StatusSeeOther)
+				c.redirect(w, r, safeRedirectPath(a.To))
 				return
 			}
 		}
@@ -161,52 +183,25 @@ func (p *oidcProvider) exchangeCode(r *http.Request, a signInAttempt, redirectUR
 		return who, err
 	}
 	ctx := oidc.ClientContext(r.Context(), p.client)
-	token, err := p.oauthConfig(found, redirectURL).Exchange(ctx, r.FormValue("code"), oauth2.VerifierOption(a.Verifier))
+	token, err := p.browserConfig(found, redirectURL).Exchange(ctx, r.FormValue("code"), oauth2.VerifierOption(a.Verifier))
 	if err != nil {
 		return who, fmt.Errorf("cannot exchange the authorization code with the OpenID provider: %w", err)
 	}
-	return p.verifyIDToken(ctx, found, token, a.Nonce)
+	return p.verifyIDToken(ctx, found, token, p.Client, a.Nonce)
 }
 
 // verifyIDToken verifies the ID token and its nonce, and returns the user's
 // identity.
-func (p *oidcProvider) verifyIDToken(ctx context.Context, found *oidc.Provider, token *oauth2.Token, nonce string) (who service.Login, err error) {
+func (p *oidcProvider) verifyIDToken(ctx context.Context, found *oidc.Provider, token *oauth2.Token, client, nonce string) (who service.Login, err error) {
 	raw, _ := token.Extra("id_token").(string)
-	id, err := found.Verifier(&oidc.Config{ClientID: p.Client}).Verify(ctx, raw)
+	id, err := found.Verifier(&oidc.Config{ClientID: client}).Verify(ctx, raw)
 	if err != nil {
 		return who, fmt.Errorf("cannot verify the OpenID provider's ID token: %w", err)
 	}
 	if subtle.ConstantTimeCompare([]byte(id.Nonce), []byte(nonce)) != 1 {
 		return who, errors.New("the OpenID provider's response belongs to another sign-in; sign in again")
 	}
-	var claims map[string]any
-	if err := id.Claims(&claims); err != nil {
-		return who, fmt.Errorf("cannot read the claims in the OpenID provider's ID token: %w", err)
-	}
-	return p.loginFromClaims(id, claims)
-}
-
-// loginFromClaims extracts the username and groups from the claims of an ID token.
-func (p *oidcProvider) loginFromClaims(id *oidc.IDToken, claims map[string]any) (who service.Login, err error) {
-	who = service.Login{Issuer: id.Issuer, Subject: id.Subject}
-	who.Name, _ = claims[p.NameClaim].(string)
-	if who.Name == "" {
-		return who, fmt.Errorf("the OpenID provider returned no %q claim for this user; ask an administrator to add it or to choose another claim with --oidc-username-claim", p.NameClaim)
-	}
-	if verified, present := claims["email_verified"]; p.NameClaim == "email" && present && fmt.Sprint(verified) != "true" {
-		return who, fmt.Errorf("the OpenID provider has not verified the email address %s", who.Name)
-	}
-	switch groups := claims[p.GroupsClaim].(type) {
-	case string:
-		who.Groups = []string{"oidc:" + groups}
-	case []any:
-		for _, g := range groups {
-			if name, ok := g.(string); ok {
-				who.Groups = append(who.Groups, "oidc:"+name)
-			}
-		}
-	}
-	return who, nil
+	return p.identify(ctx, found, token, id)
 }
 
 // displayName returns the issuer's hostname, or "" if p is nil.
@@ -234,18 +229,18 @@ func (c *console) handleDeviceAuth(w http.ResponseWriter, r *http.Request) {
 		writeOAuthError(w, "temporarily_unavailable", err)
 		return
 	}
-	config := c.provider.oauthConfig(found, "")
+	config := c.provider.deviceConfig(found)
 	if config.Endpoint.DeviceAuthURL == "" {
 		writeOAuthError(w, "unsupported_grant_type", errors.New("the OpenID provider does not support the device flow; create a CLI credential with penstock auth user add NAME"))
 		return
 	}
 	var more []oauth2.AuthCodeOption
-	if c.provider.Secret != "" {
-		more = append(more, oauth2.SetAuthURLParam("client_secret", c.provider.Secret))
+	if config.ClientSecret != "" {
+		more = append(more, oauth2.SetAuthURLParam("client_secret", config.ClientSecret))
 	}
 	begun, err := config.DeviceAuth(oidc.ClientContext(r.Context(), c.provider.client), more...)
 	if err != nil {
-		writeOAuthError(w, "invalid_client", err)
+		writeOAuthError(w, "invalid_client", fmt.Errorf("the OpenID provider did not start the device flow; if it requires a separate client for that, an administrator can set --oidc-device-client: %w", err))
 		return
 	}
 	writeJSON(w, http.StatusOK, begun)
@@ -261,7 +256,7 @@ func (c *console) handleDeviceToken(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	ctx := oidc.ClientContext(r.Context(), c.provider.client)
-	token, err := c.provider.oauthConfig(found, "").Exchange(ctx, "", oauth2.SetAuthURLParam("grant_type", deviceGrantType), oauth2.SetAuthURLParam("device_code", r.PostFormValue("device_code")))
+	token, err := c.provider.deviceConfig(found).Exchange(ctx, "", oauth2.SetAuthURLParam("grant_type", deviceGrantType), oauth2.SetAuthURLParam("device_code", r.PostFormValue("device_code")))
 	if oauthErr := new(oauth2.RetrieveError); errors.As(err, &oauthErr) && oauthErr.ErrorCode != "" { // such as authorization_pending
 		writeOAuthError(w, oauthErr.ErrorCode, errors.New(oauthErr.ErrorDescription))
 		return
@@ -270,7 +265,7 @@ func (c *console) handleDeviceToken(w http.ResponseWriter, r *http.Request) {
 		writeOAuthError(w, "temporarily_unavailable", err)
 		return
 	}
-	who, err := c.provider.verifyIDToken(ctx, found, token, "")
+	who, err := c.provider.verifyIDToken(ctx, found, token, c.provider.DeviceClient, "")
 	if err != nil {
 		writeOAuthError(w, "access_denied", err)
 		return

@@ -49,7 +49,7 @@ spec: {users: {li: {identities: ['oidc:li@acme.example']}, ana: {identities: ['o
 		h.addUser(name)
 	}
 	claims := func(sub, email string, more ...any) map[string]any {
-		c := map[string]any{"sub": sub, "email": email}
+		c := map[string]any{"sub": sub, "email": email, "email_verified": true}
 		for i := 0; i < len(more); i += 2 {
 			c[more[i].(string)] = more[i+1]
 		}
@@ -70,6 +70,12 @@ spec: {users: {li: {identities: ['oidc:li@acme.example']}, ana: {identities: ['o
 		{"another account with that name", claims("li-2", "li@acme.example"), "", "oidc:li-2"},
 		{"subject listed in Roles", claims("ana-2", "whoever@acme.example"), "ana", ""},
 		{"unverified email address", claims("y", "y@acme.example", "email_verified", false), "", "not verified"},
+		{"new user without email_verified", claims("n-1", "new@acme.example", "email_verified", nil), "", "--oidc-trust-email"},
+		{"known user without email_verified", claims("kim-1", "kim@acme.example", "email_verified", nil), "kim@acme.example", ""},
+		{"known user with another user's unverified address", claims("kim-1", "li@acme.example", "email_verified", nil), "", "does not say whether"},
+		{"listed subject without email_verified", claims("ana-2", "whoever@acme.example", "email_verified", nil), "ana", ""},
+		{"address verified by Entra", claims("n-2", "entra@acme.example", "email_verified", nil, "xms_edov", true), "entra@acme.example", ""},
+		{"address not verified by Entra", claims("n-3", "guest@acme.example", "email_verified", nil, "xms_edov", false), "", "not verified"},
 		{"missing name claim", map[string]any{"sub": "z"}, "", "--oidc-username-claim"},
 		{"name reserved for the engine", claims("e", "event:git"), "", "must not contain"},
 	} {
@@ -113,7 +119,7 @@ func TestOIDC_RejectsAnotherBrowsersSignIn(t *testing.T) {
 	t.Parallel()
 	p := openid.New(t)
 	h := newTestServer(t, engine.Options{OIDC: engine.OIDC{Issuer: p.URL, Client: openid.Client, Secret: openid.Secret}})
-	p.Is(map[string]any{"sub": "m", "email": "mallory@acme.example"})
+	p.Is(map[string]any{"sub": "m", "email": "mallory@acme.example", "email_verified": true})
 	mallory, marta := h.newBrowser(), h.newBrowser()
 	begin := func(b testBrowser) string {
 		resp, _ := b.sendRequest("GET", "/signin/oidc", nil)

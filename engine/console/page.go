@@ -97,7 +97,7 @@ func (c *console) handleForm(pattern, formName string, rebuild pageBuilder, do f
 		}
 		to, err := do(v)
 		if err == nil {
-			http.Redirect(w, v.Request, to, http.StatusSeeOther)
+			c.redirect(w, v.Request, to)
 			return
 		}
 		p, broken := v.buildPage(rebuild)
@@ -142,7 +142,7 @@ func (c *console) writePage(w http.ResponseWriter, username string, p page) {
 func (c *console) renderPage(username string, p page) ([]byte, error) {
 	var b bytes.Buffer
 	err := templates()[p.Name].ExecuteTemplate(&b, "layout", templateData{page: p, Me: username, Now: time.Now().UTC(), Assets: c.assetVersion, Version: c.opts.Version, Request: p.requestID})
-	return b.Bytes(), err
+	return c.withBasePath(b.Bytes()), err
 }
 
 //go:embed all:pages

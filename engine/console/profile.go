@@ -1,31 +1,27 @@
 package console
 
 import (
-	"net/http"
 	"slices"
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/events/render"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // profileBody is the data for the signed-in user's profile page.
 type profileBody struct {
-	Admin  bool // the user signed in with an administrator credential
-	Roles  []string
-	Groups []string // groups reported by the identity provider
-	Grants []events.Grant
+	events.Me
+	Admin         bool   // the user signed in with an administrator credential
+	HasProvider   bool   // the server has an OpenID provider
+	GroupsWarning string // why the groups are unknown
 }
 
+// profilePage requires no permission, so that a user without a role can see their groups
+// and sign out.
 func profilePage(v *userRequest) page {
-	access := queryRequired[events.Access](v, events.VerbAccess, events.AskAccess{Who: v.user.Name})
-	if httpStatusOf(v.pageErr) == http.StatusNotFound { // a new user has no role yet
-		v.pageErr = nil
-	}
-	b := profileBody{Admin: v.user.Kind == bus.KindAdmin, Groups: v.user.Groups, Grants: access.Grants}
-	for _, g := range access.Grants {
-		b.Roles = append(b.Roles, g.Roles...)
-	}
-	slices.Sort(b.Roles)
-	b.Roles = slices.Compact(b.Roles)
+	me := queryRequired[events.Me](v, events.VerbMe, struct{}{})
+	me.Roles = slices.DeleteFunc(me.Roles, func(role string) bool { return role == workflows.AdministratorR })
+	b := profileBody{Me: me, Admin: v.user.Kind == bus.KindAdmin, HasProvider: v.console.provider != nil, GroupsWarning: toSentence(render.GroupsProblem(me.GroupsProblem))}
 	return page{Name: "me", Title: v.user.Name, Command: "penstock access " + v.user.Name, Body: b}
 }

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"bytes"
 	"net/http"
 	"net/url"
 	"slices"
@@ -35,9 +36,12 @@ func (c *console) registerSearch() {
 	})
 	c.mux.HandleFunc("GET /jump/hits", c.requireSignIn(func(w http.ResponseWriter, v *userRequest) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
-		if err := templates()["jump"].ExecuteTemplate(w, "hits", v.search(v.FormValue("q"))); err != nil {
-			c.opts.Log.Debug("cannot send search results", "error", err) // the client has disconnected
+		var b bytes.Buffer
+		if err := templates()["jump"].ExecuteTemplate(&b, "hits", v.search(v.FormValue("q"))); err != nil {
+			http.Error(w, "cannot render the search results", http.StatusInternalServerError)
+			return
 		}
+		_, _ = w.Write(c.withBasePath(b.Bytes())) // fails only if the client has disconnected
 	}))
 }
 

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"errors"
 	"net/http"
 	"net/url"
 	"slices"
@@ -41,13 +42,17 @@ func (c *console) writeSignInPage(w http.ResponseWriter, r *http.Request, messag
 
 func (c *console) signIn(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxFormBytes)
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](r.ParseForm()); tooLarge {
+		c.writeSignInPage(w, r, "The form is too large. Paste only the token.", http.StatusRequestEntityTooLarge)
+		return
+	}
 	secret, err := c.opts.SignIn(r.Context(), strings.TrimSpace(r.PostFormValue("token")), userAgent(r))
 	if err != nil {
 		c.writeSignInPage(w, r, toSentence(err.Error()), http.StatusUnauthorized)
 		return
 	}
 	setCookie(w, isHTTPS(r), sessionCookie, secret, 0)
-	http.Redirect(w, r, safeRedirectPath(r.PostFormValue("to")), http.StatusSeeOther)
+	c.redirect(w, r, safeRedirectPath(r.PostFormValue("to")))
 }
 
 // signOut ends the session in the engine and clears the cookie.
@@ -61,7 +66,7 @@ func (c *console) signOut(w http.ResponseWriter, r *http.Request) {
 	}
 	setCookie(w, true, sessionCookie, "", -1)
 	setCookie(w, false, sessionCookie, "", -1)
-	http.Redirect(w, r, "/signin", http.StatusSeeOther)
+	c.redirect(w, r, "/signin")
 }
 
 func setCookie(w http.ResponseWriter, secure bool, name, value string, maxAge int) {
@@ -115,7 +120,7 @@ func (c *console) requireSignIn(handler func(http.ResponseWriter, *userRequest))
 		case strings.Contains(r.Header.Get("Accept"), "text/event-stream"):
 			http.Error(w, "sign in first", http.StatusUnauthorized)
 		case r.Method == http.MethodGet:
-			http.Redirect(w, r, "/signin?to="+url.QueryEscape(r.URL.RequestURI()), http.StatusSeeOther)
+			c.redirect(w, r, "/signin?to="+url.QueryEscape(r.URL.RequestURI()))
 		default:
 			c.writeSignInPage(w, r, "Your session has ended, so nothing was changed. Sign in and try again.", http.StatusUnauthorized)
 		}

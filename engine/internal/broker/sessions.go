@@ -278,6 +278,12 @@ func (b *Broker) BeginLogin(name string, of Subject, named, sure bool, begun eve
 		}
 		p := new(*before)
 		p.Login = &of
+		p.Sessions = slices.Clone(p.Sessions)
+		for i := range p.Sessions { // otherwise, signing out would bring back the groups of an older session
+			if older := &p.Sessions[i]; older.By != ByCredential {
+				older.Groups, older.GroupsProblem = begun.Groups, begun.GroupsProblem
+			}
+		}
 		out = s.addSession(p, begun)
 		return p, nil
 	})
@@ -285,19 +291,32 @@ func (b *Broker) BeginLogin(name string, of Subject, named, sure bool, begun eve
 }
 
 // Groups returns the groups that an OpenID provider reported at a person's latest
-// sign-in, for as long as that session is active.
-func (b *Broker) Groups(name string) []string {
-	return b.principals.groups(b.principals.find(name))
+// sign-in, for as long as they have an active session from the provider.
+func (b *Broker) Groups(name string) []string { return b.LatestLogin(name).Groups }
+
+// LatestLogin returns a person's newest active session from an OpenID provider, or the
+// zero value.
+func (b *Broker) LatestLogin(name string) events.Session {
+	return b.principals.latestLogin(b.principals.find(name))
 }
 
-func (s *principals) groups(p *principal) []string {
-	list := s.activeSessions(p, s.now())
-	for _, sess := range slices.Backward(list) {
-		if sess.Groups != nil {
-			return sess.Groups
+func (s *principals) groups(p *principal) []string { return s.latestLogin(p).Groups }
+
+func (s *principals) latestLogin(p *principal) events.Session {
+	for _, sess := range slices.Backward(s.activeSessions(p, s.now())) {
+		if sess.By != ByCredential {
+			return sess.Session
 		}
 	}
-	return nil
+	return events.Session{}
+}
+
+// AccountOf returns the OpenID account that a name belongs to, or the zero value.
+func (b *Broker) AccountOf(name string) Subject {
+	if p := b.principals.find(name); p != nil && p.Login != nil {
+		return *p.Login
+	}
+	return Subject{}
 }
 
 // LoginCredential returns the credential for a CLI that has just signed in.

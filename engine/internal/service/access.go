@@ -44,7 +44,8 @@ func (s *Service) queryAccess(ctx context.Context, who Principal, req events.Ask
 		return nil, notFoundErrorf(events.MissingUser, "%s not found in any credential or role; %s", req.Who, hint)
 	}
 	if !hasAction {
-		return &events.Access{Definitions: cat.Digest, Grants: append(m.credentialGrants(req.Who), m.withGrantTimes(cat.GrantsOf(req.Who))...)}, nil
+		grants := append(cat.GrantsOf(req.Who), groupGrants(cat, s.accessSubject(m, who, req))...)
+		return &events.Access{Definitions: cat.Digest, Grants: append(m.credentialGrants(req.Who), m.withGrantTimes(grants)...)}, nil
 	}
 	if len(req.Actions) == 0 {
 		return s.checkAction(m, who, req)
@@ -70,15 +71,13 @@ func (s *Service) checkAction(m *accessSnapshot, who Principal, req events.AskAc
 	if err != nil {
 		return nil, requestErrorf(events.CodeInvalid, "%v", err)
 	}
-	about := findPrincipal(m.credentials, req.Who)
-	if req.Who == who.Name {
-		about.Groups = who.Groups
-	}
+	about := s.accessSubject(m, who, req)
 	q := workflows.Question{Who: req.Who, Roles: s.principalRoles(about, cat), Action: req.Action, On: thing, Source: workflows.IsSource(req.Who), Widely: m.owner == ""}
 	if q.Source && req.Who == m.owner {
 		return &events.Access{Definitions: cat.Digest, Allowed: new(true), Why: req.Who + " owns this installation and may apply any definition"}, nil
 	}
 	out := cat.Answer(q)
+	s.addGroupDetails(out, cat, about, q, !req.At.IsZero())
 	out.Grants = m.withGrantTimes(out.Grants)
 	for _, g := range m.credentialGrants(req.Who) {
 		if !*out.Allowed && slices.Contains(g.May, req.Action) {
@@ -123,7 +122,7 @@ func (s *Service) newPermissionQuery(who Principal, cat *workflows.Catalog, acti
 func (s *Service) denialReason(who Principal, action string, r workflows.Resource) string {
 	cat := s.o.Definitions.Current()
 	a := cat.Explain(s.newPermissionQuery(who, cat, action, r))
-	if len(cat.GrantsOf(who.Name)) == 0 {
+	if len(cat.GrantsOf(who.Name)) == 0 && len(groupGrants(cat, who)) == 0 {
 		return a.Why
 	}
 	return a.String()
@@ -235,6 +234,8 @@ func (s *Service) getCurrentUser(_ context.Context, who Principal, _ emptyReques
 	now := accessSnapshot{at: s.Now(), credentials: s.o.Broker.ListPrincipals()}
 	now.credentials = slices.DeleteFunc(now.credentials, func(p events.Principal) bool { return p.Kind != who.Kind || p.Name != who.Name })
 	out := events.Me{Name: cat.Person(who.Name), Credential: who.Name, Kind: who.Kind, Groups: who.Groups, Grants: now.credentialGrants(who.Name)}
+	login := s.o.Broker.LatestLogin(who.Name)
+	out.ReportedGroups, out.GroupsProblem = login.Groups, login.GroupsProblem
 	out.Roles = append([]string{}, s.principalRoles(who, cat)...)
 	for _, g := range cat.Grants() {
 		if g.Kind == events.GrantPerson && g.Who == out.Name || g.Kind == events.GrantGroup && slices.Contains(who.Groups, g.Who) {

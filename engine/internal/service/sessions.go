@@ -102,6 +102,8 @@ type Login struct {
 	Issuer, Subject string
 	Name            string   // user name at the provider
 	Groups          []string // prefixed group names, such as "oidc:release-managers"
+	GroupsProblem   string   // why the groups are unknown, such as events.GroupsOverage
+	Unverified      bool     // Name is an email address, and the provider does not say whether it is verified
 }
 
 // oidcIdentityPrefix is the prefix of the user identities that an OpenID provider
@@ -137,7 +139,13 @@ func (s *Service) beginOIDCSession(ctx context.Context, who Login, purpose, agen
 		s.auditFailedSignIn(who.Name, err)
 		return in, err
 	}
-	in, err = s.o.Broker.BeginLogin(name, of, named != "", exactly != "", events.Session{For: purpose, By: who.Issuer, Agent: agent, Groups: who.Groups})
+	if who.Unverified && exactly == "" && s.o.Broker.AccountOf(name) != of { // an unverified address must not claim a name
+		err = fmt.Errorf("the OpenID provider does not say whether the email address %s is verified; an administrator can make it send email_verified (in Microsoft Entra, xms_edov), "+
+			"start the server with --oidc-trust-email, or add '%s%s' to your identities in Roles", who.Name, oidcIdentityPrefix, who.Subject)
+		s.auditFailedSignIn(who.Name, err)
+		return in, err
+	}
+	in, err = s.o.Broker.BeginLogin(name, of, named != "", exactly != "", events.Session{For: purpose, By: who.Issuer, Agent: agent, Groups: who.Groups, GroupsProblem: who.GroupsProblem})
 	if err != nil {
 		s.auditFailedSignIn(who.Name, err)
 		return in, err
