@@ -13,7 +13,7 @@ const (
 // fields are left unchanged.
 type SetConnection struct {
 	Name string `json:"name,omitempty" validate:"max=63"` // name of the connection, which prefixes the sources of its events; defaults to the kind
-	// Kind is the type of service. Use gitea also for Forgejo and Gogs, webhook for any
+	// Kind is the type of service. Use gitea also for Forgejo, webhook for any
 	// sender that signs according to Standard Webhooks, and cdevents for a URL that
 	// receives CDEvents.
 	Kind string `json:"kind" validate:"required,oneof=github gitlab gitea bitbucket webhook slack cdevents"`

@@ -11,6 +11,7 @@ const (
 	MissingDefinition  = "definition"
 	MissingDeployment  = "deployment"
 	MissingEnvironment = "environment"
+	MissingEvent       = "event" // an incoming event
 	MissingFlag        = "flag"
 	MissingMark        = "mark"     // a mark on a bad artifact
 	MissingOverride    = "override" // an emergency override

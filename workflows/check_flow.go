@@ -52,6 +52,9 @@ func (k *docChecker) checkControlFlow(w *Workflow) {
 	k.checkConstantMembers(f)
 	k.checkLockOrder(f)
 	k.checkApprovalRules(w)
+	for i, t := range w.Spec.Triggers {
+		k.warnAnyBranch(indexPath("spec.triggers", i), t)
+	}
 	k.checkMetricQueries(w)
 	for i := range w.Spec.Invariants {
 		k.checkInvariant(f, i)

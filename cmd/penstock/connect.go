@@ -24,7 +24,7 @@ func (a *app) connectCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "connect KIND [REPOSITORY]",
 		Short: "Connect a Git provider so that pushes and merges start runs",
-		Long: `Connects a Git provider: github, gitlab, gitea (also Forgejo and Gogs) or
+		Long: `Connects a Git provider: github, gitlab, gitea (also Forgejo) or
 bitbucket. Its pushes, merges, tags, releases, comments and finished CI runs
 become events that can trigger runs. The webhook kind accepts events from any
 service that signs them according to Standard Webhooks.

@@ -16,7 +16,7 @@ import (
 )
 
 func (a *app) eventsCommand() *cobra.Command {
-	c := newParentCommand("events", "Publish and follow events", a.publishCommand(), a.followCommand())
+	c := newParentCommand("events", "Publish, follow and inspect events", a.publishCommand(), a.followCommand(), a.eventsListCommand(), a.eventsShowCommand())
 	c.Aliases = []string{"event"}
 	return c
 }

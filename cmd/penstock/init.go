@@ -258,6 +258,9 @@ func (a *app) printProjectWarnings(p project) {
 	case p.Sort != "plain" && p.Unpushed:
 		a.printNote("note: builds fetch from %s, which does not have your latest commit; push it, or run with --input repository=$PWD", p.Repository)
 	}
+	if p.Sort != "plain" && p.UnusableRemote != "" {
+		a.printNote("note: the remote %s does not use https or ssh, so the workflow builds from %s, which only a local worker can read; set the input repository to an https or ssh URL", stripControlChars(p.UnusableRemote), p.Repository)
+	}
 	if p.Sort == "node" && !p.Starts && p.Image == "" {
 		a.printNote("note: package.json has no \"start\" script, but deployments run npm start")
 	}

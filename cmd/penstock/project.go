@@ -60,6 +60,8 @@ type project struct {
 	Unpushed bool   // the latest commit has not been pushed
 	Starts   bool   // the Node package has a "start" script
 	GitSaid  string // git's error message if it cannot read the repository
+
+	UnusableRemote string // URL of the origin, without credentials, if builds do not support its protocol
 }
 
 // Gradle reports whether Gradle builds the Java project.
@@ -280,7 +282,12 @@ func (p *project) detectRepository(dir, abs string) {
 	head := strings.TrimPrefix(gitOutput(dir, "symbolic-ref", "--quiet", "--short", "refs/remotes/origin/HEAD"), "origin/")
 	p.Branch = cmp.Or(head, gitOutput(dir, "symbolic-ref", "--quiet", "--short", "HEAD"), p.Branch)
 	p.Commits = gitOutput(dir, "rev-parse", "--verify", "--quiet", "HEAD") != ""
-	if address, id := parseRemoteURL(gitOutput(dir, "remote", "get-url", "origin")); address != "" {
+	origin := gitOutput(dir, "remote", "get-url", "origin")
+	if u, err := url.Parse(origin); err == nil && u.Host != "" && !isBuildableURL(u) {
+		_, p.ID, _ = strings.Cut(repositoryName(origin), "/") // events still name the repository by its path on the server
+		p.UnusableRemote = u.Scheme + "://" + u.Host + u.Path
+	}
+	if address, id := parseRemoteURL(origin); address != "" {
 		p.Repository, p.ID = address, id
 		p.Unpushed = p.Commits && gitOutput(dir, "branch", "--remotes", "--contains", "HEAD") == ""
 	}
@@ -297,7 +304,7 @@ func parseRemoteURL(origin string) (address, id string) {
 		return origin, id
 	}
 	u, err := url.Parse(origin)
-	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "ssh" {
+	if err != nil || u.Host == "" || !isBuildableURL(u) {
 		return "", ""
 	}
 	if u.User != nil && u.Scheme == "ssh" {
@@ -307,6 +314,9 @@ func parseRemoteURL(origin string) (address, id string) {
 	}
 	return u.String(), id
 }
+
+// isBuildableURL reports whether builds on any host can fetch from a remote.
+func isBuildableURL(u *url.URL) bool { return u.Scheme == "https" || u.Scheme == "ssh" }
 
 // gitOutput returns the output of a git command, or "" if it fails.
 func gitOutput(dir string, args ...string) string {

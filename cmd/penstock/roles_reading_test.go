@@ -131,6 +131,8 @@ var readRequests = []apiRequest{
 	{"flag.eval", `{"flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/eval", `{"environment":"ENVIRONMENT"}`, "environment", "", "", enforcedWithOwner(hasAnyPermission)},
 	{"measures.read", `{}`, "GET /v1/measures", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
 	{"server.info", `{}`, "GET /v1/server", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
+	{"event.incoming", `{"limit":1}`, "GET /v1/incoming-events?limit=1", "", "", "", "", enforcedWithOwner(requiresAction("run.read"))},
+	{"event.show", `{"event":"latest"}`, "GET /v1/incoming-events/latest", "", "", "", "", enforcedWithOwner(requiresAction("run.read"))},
 	{"access.me", `{}`, "GET /v1/me", "", "", "", "", func(p *testCaller, _ resource) bool { return p.isPerson() }},
 	{"access.read", `{}`, "GET /v1/access", "", "", "", "", requiresAction("run.read")},
 	{"audit.definitions", `{}`, "GET /v1/audit/definitions", "", "", "", "", requiresAction("run.read")},

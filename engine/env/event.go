@@ -77,7 +77,7 @@ func StepEvent(cat *workflows.Catalog, prev *Event, v int64, in record.Input, no
 	if prev != nil {
 		return Transition{Answer: record.Answer{Status: events.StatusAlready}, State: prev}
 	}
-	m := &triggerMatcher{cat: cat, event: &Event{Now: now}, version: v, publisher: in.By, sender: in.Sender, groups: in.Groups}
+	m := newTriggerMatcher(cat, in, v, now)
 	m.transition = Transition{Record: true, Answer: record.Answer{Status: events.StatusApplied}, State: m.event}
 	m.matchTriggers(in, now)
 	return m.transition
@@ -94,6 +94,10 @@ type triggerMatcher struct {
 
 	sender *record.Sender // the verified account that wrote a comment
 	groups []string       // the login groups of that account's user
+}
+
+func newTriggerMatcher(cat *workflows.Catalog, in record.Input, version, now int64) *triggerMatcher {
+	return &triggerMatcher{cat: cat, event: &Event{Now: now}, version: version, publisher: in.By, sender: in.Sender, groups: in.Groups}
 }
 
 func (m *triggerMatcher) matchTriggers(in record.Input, now int64) {
@@ -161,8 +165,9 @@ func (m *triggerMatcher) emitResult() {
 }
 
 // fireTrigger starts a run for a trigger whose event type matches. If its condition
-// or an input cannot be evaluated, it starts nothing and records the reason.
-func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.Event, scope map[string]any) {
+// or an input cannot be evaluated, it starts nothing and records the reason. It
+// returns the Result and Error of an events.TriggerResult.
+func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.Event, scope map[string]any) (result, problem string) {
 	name, trig := wf.Metadata.Name, wf.Spec.Triggers[i]
 	what := trig.Event
 	if trig.Schedule != nil {
@@ -171,14 +176,14 @@ func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.E
 	where := fmt.Sprintf("%s, trigger %d (%s)", name, i+1, what)
 	if skipsOwnCommit(trig, scope) {
 		m.event.Reasons = append(m.event.Reasons, where+": skipped because Penstock made this commit for a deployment")
-		return
+		return events.TriggerOwnCommit, ""
 	}
 	var commandErr error
 	if trig.Command != "" {
 		var matches bool
 		if scope, matches, commandErr = matchCommand(trig.Command, ev, scope); !matches {
 			m.event.Reasons = append(m.event.Reasons, where+": the comment is not the command "+trig.Command)
-			return
+			return events.TriggerOtherCommand, ""
 		}
 	}
 	if trig.When != nil {
@@ -192,8 +197,11 @@ func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.E
 			m.event.Reasons = append(m.event.Reasons, where+": its condition is false: "+trig.When.Source)
 		}
 		m.transition.Decisions = append(m.transition.Decisions, d)
+		if err != nil {
+			return events.TriggerError, err.Error()
+		}
 		if !ok {
-			return
+			return events.TriggerConditionFalse, ""
 		}
 	}
 	by, cause := m.publisher, &m.event.Cause
@@ -204,7 +212,7 @@ func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.E
 	}
 	if err := cmp.Or(commandErr, checkCommitKnown(trig, scope)); err != nil {
 		m.recordError(where + ": " + err.Error())
-		return
+		return events.TriggerError, err.Error()
 	}
 	inputs, err := triggerInputs(trig, scope)
 	if err == nil {
@@ -212,7 +220,7 @@ func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.E
 	}
 	if err != nil {
 		m.recordError(where + ": " + err.Error())
-		return
+		return events.TriggerError, err.Error()
 	}
 	// The run ID includes the publisher. Otherwise a user, who can claim any event
 	// source, could take the ID of the run that the real source's event would start.
@@ -225,6 +233,7 @@ func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.E
 	}
 	m.event.Outbox = append(m.event.Outbox, record.Send{To: record.Run, ID: id, Input: record.Input{
 		ID: record.Derive("send", "event", m.publisher, ev.Source, ev.ID, name, i), Kind: record.InStart, By: by, Start: start}})
+	return events.TriggerMatched, ""
 }
 
 // skipsOwnCommit reports whether a trigger ignores an event because it concerns only

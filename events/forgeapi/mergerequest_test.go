@@ -66,7 +66,7 @@ func (d *fakeProvider) open(in fields, title, text, from, into string) {
 }
 
 // registerPullRoutes registers the routes that GitHub and Gitea share.
-func registerPullRoutes(d *fakeProvider, root string, handle func(string, func(*http.Request, fields) (int, any)), filters bool) {
+func registerPullRoutes(d *fakeProvider, root string, handle func(string, func(*http.Request, fields) (int, any)), isGitHub bool) {
 	pull := func() any {
 		state, status := d.state, "blocked"
 		if state == "merged" {
@@ -75,11 +75,15 @@ func registerPullRoutes(d *fakeProvider, root string, handle func(string, func(*
 		if d.ready {
 			status = "clean"
 		}
-		return fields{"number": 7, "node_id": "PR_7", "title": d.title, "body": d.text, "state": state, "merged": d.state == "merged", "merge_commit_sha": "c7", "html_url": "https://forge/7",
-			"mergeable_state": status, "updated_at": time.Now(), "head": fields{"label": d.from, "sha": "h7"}}
+		out := fields{"number": 7, "title": d.title, "body": d.text, "state": state, "merged": d.state == "merged", "merge_commit_sha": "c7", "html_url": "https://forge/7",
+			"updated_at": time.Now(), "head": fields{"label": d.from, "sha": "h7"}}
+		if isGitHub {
+			out["node_id"], out["mergeable_state"] = "PR_7", status
+		}
+		return out
 	}
 	handle("GET "+root+"/pulls", func(r *http.Request, _ fields) (int, any) {
-		return 200, d.list(r.FormValue("state") == "all" && (!filters || r.FormValue("head") == "acme:"+d.from), pull)
+		return 200, d.list(r.FormValue("state") == "all" && (!isGitHub || r.FormValue("head") == "acme:"+d.from), pull)
 	})
 	handle("POST "+root+"/pulls", func(_ *http.Request, in fields) (int, any) {
 		d.open(in, "title", "body", fmt.Sprint(in["head"]), fmt.Sprint(in["base"]))
@@ -87,7 +91,9 @@ func registerPullRoutes(d *fakeProvider, root string, handle func(string, func(*
 	})
 	handle("GET "+root+"/pulls/7", func(*http.Request, fields) (int, any) { d.autoMergeIfReady(); return 200, pull() })
 	handle("PATCH "+root+"/pulls/7", func(_ *http.Request, in fields) (int, any) {
-		d.state = fmt.Sprint(in["state"])
+		if d.state = fmt.Sprint(in["state"]); !isGitHub {
+			return 201, pull()
+		}
 		return 200, pull()
 	})
 }

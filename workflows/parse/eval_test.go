@@ -43,7 +43,7 @@ func fullScope() map[string]any {
 			"missing": []any{}, "environments": []any{}, "can": []any{}},
 		"event": map[string]any{"id": "e1", "source": "/git", "type": "dev.cdevents.change.merged.0.3.0",
 			"data": map[string]any{"subject": map[string]any{"content": map[string]any{"repository": map[string]any{"id": "acme/checkout"}}},
-				"customData": map[string]any{"sha": "1f2e3d4c5b6a79880123456789abcdef01234567"}}},
+				"customData": map[string]any{"branch": "main", "sha": "1f2e3d4c5b6a79880123456789abcdef01234567"}}},
 	}
 }
 

@@ -33,3 +33,12 @@ var examplePlan = object{"id": exampleID, "environment": "production", "commitsR
 	"current":   object{"at": "2026-05-04T09:30:00Z", "artifact": exampleDigest, "run": exampleID, "status": "live"},
 	"target":    object{"at": "2026-05-03T14:00:00Z", "artifact": exampleDigest, "run": exampleID, "status": "replaced"},
 	"approvals": []any{object{"state": "approve", "missing": []string{"needs 1 approval from release-manager"}, "can": []string{"li"}, "people": examplePeople}}}
+
+var (
+	exampleCause           = object{"id": "72d3162e", "source": "github/acme/shop", "type": "dev.cdevents.change.merged.0.3.0"}
+	exampleIncoming        = object{"id": "7d1kq2n8xw4m5c0e", "receivedAt": "2026-05-04T09:30:00Z", "cause": exampleCause, "outcome": "ignored"}
+	exampleIncomingDetails = object{"id": "7d1kq2n8xw4m5c0e", "receivedAt": "2026-05-04T09:30:00Z", "cause": exampleCause, "outcome": "ignored", "publisher": "event:github",
+		"fields": object{"data": object{"customData": object{"branch": "next"}}},
+		"triggers": []any{object{"workflow": "release", "trigger": 1, "event": "dev.cdevents.change.merged.*", "result": "conditionFalse",
+			"when": []any{object{"source": "event.data.customData.branch", "depth": 1, "value": "next"}}}}}
+)

@@ -211,6 +211,16 @@ var Operations = []Operation{
 			Fields: "embedded links"},
 	}},
 	{Verb: events.VerbEvents, contract: handledBy((*Service).readEvents), Reads: true, Waits: true},
+	{Verb: events.VerbIncomingList, contract: handledBy((*Service).listIncoming), Reads: true, HTTP: []Route{
+		{ID: "list-incoming-events", Path: "GET /v1/incoming-events", Summary: "List incoming events",
+			About:  "Lists the incoming events of the last seven days, newest first. To get the next page, pass the value of next as before. Requires run.read for all workflows.",
+			Fields: "limit=20 before", Answered: object{"events": []any{exampleIncoming}}},
+	}},
+	{Verb: events.VerbIncomingShow, contract: handledBy((*Service).showIncoming), Reads: true, HTTP: []Route{
+		{ID: "explain-incoming-event", Path: "GET /v1/incoming-events/{event}", Summary: "Explain an incoming event",
+			About:    "Returns the fields of an incoming event and why each trigger did or did not match. Requires run.read for all workflows.",
+			Answered: exampleIncomingDetails},
+	}},
 	{Verb: events.VerbPublish, contract: handledBy((*Service).publishEvent)},
 
 	{Verb: events.VerbAuditReport, contract: handledBy((*Service).reportChanges), Reads: true, HTTP: []Route{

@@ -6,7 +6,7 @@ spec:
     commit: {type: string, pattern: '^[0-9a-f]{40}$'}
   triggers:
     - event: dev.cdevents.change.merged.*          # a final * matches any rest, dots included
-      when: event.data.subject.content.repository.id == "acme/checkout"
+      when: event.data.subject.content.repository.id == "acme/checkout" && event.data.customData.branch == "main"
       inputs: {commit: '${{ event.data.customData.sha }}'}     # a path that is missing takes the input's default, or refuses the event
     - schedule: {cron: '0 2 * * 1-5', timezone: Europe/Helsinki}
       inputs: {commit: '${{ event.data.head }}'}

@@ -295,7 +295,7 @@ func newMergeEvent(c commit, repository string) *events.Event {
 		"context": map[string]any{"version": "0.4.1", "id": id, "source": e.Source, "type": kind, "timestamp": now},
 		"subject": map[string]any{"id": c.sha, "source": e.Source, "type": "change",
 			"content": map[string]any{"repository": map[string]any{"id": "shop"}}},
-		"customData": map[string]any{"sha": c.sha, "subject": c.subject, "clone": repository},
+		"customData": map[string]any{"branch": "main", "sha": c.sha, "subject": c.subject, "clone": repository},
 	}))
 	return e
 }

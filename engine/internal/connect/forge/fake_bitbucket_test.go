@@ -10,6 +10,8 @@ func bitbucketList(items ...any) jsonMap {
 	return jsonMap{"values": append([]any{}, items...), "isLastPage": true}
 }
 
+func cloudList(items ...any) jsonMap { return jsonMap{"values": append([]any{}, items...)} }
+
 // newFakeBitbucketCloud returns a fake Bitbucket Cloud. A status replaces an earlier
 // one with the same key.
 func newFakeBitbucketCloud(t *testing.T) *fakeForge {
@@ -33,7 +35,7 @@ func newFakeBitbucketCloud(t *testing.T) *fakeForge {
 			if !f.merged { // Bitbucket also returns 404 if the Pull Request Commit Links app is not installed
 				return 404, jsonMap{"type": "error", "error": jsonMap{"message": "Resource not found"}}
 			}
-			return 200, bitbucketList(jsonMap{"id": 7})
+			return 200, cloudList(jsonMap{"id": 7})
 		})
 		out := func(r *fakeComment) jsonMap {
 			return jsonMap{"id": r.ID, "content": jsonMap{"raw": r.Body}, "deleted": false}
@@ -47,7 +49,7 @@ func newFakeBitbucketCloud(t *testing.T) *fakeForge {
 			for _, r := range f.comments {
 				all = append(all, out(r))
 			}
-			return 200, bitbucketList(all...)
+			return 200, cloudList(all...)
 		})
 		handle("POST /pullrequests/7/comments", func(_ *http.Request, in jsonMap) (int, any) { return 201, out(f.saveComment(nil, raw(in))) })
 		handle("GET /pullrequests/7/comments/{id}", func(r *http.Request, _ jsonMap) (int, any) { return 200, out(f.findComment(r.PathValue("id"))) })

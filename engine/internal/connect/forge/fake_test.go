@@ -43,7 +43,7 @@ type fakeDeployment struct {
 type fakeComment struct {
 	ID      int    `json:"id"`
 	Body    string `json:"body"`
-	Version int    `json:"version"`
+	Version int    `json:"-"` // only Bitbucket Data Center has versions
 }
 
 type jsonMap = map[string]any

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/slack-go/slack"
@@ -27,7 +28,11 @@ func (a *App) handleCommand(ctx context.Context, payload []byte) {
 		a.opts.Log.Warn("cannot decode Slack command", "error", err)
 		return
 	}
-	p := a.authenticate(ctx, c.TeamID, c.UserID, c.ResponseURL)
+	team := c.TeamID
+	if c.EnterpriseID != "" {
+		team = a.linkedWorkspace(team, c.UserID)
+	}
+	p := a.authenticate(ctx, team, c.UserID, c.ResponseURL)
 	if p == nil {
 		return
 	}
@@ -51,6 +56,30 @@ func (a *App) handleCommand(ctx context.Context, payload []byte) {
 	if err != nil {
 		p.respondError(ctx, err)
 	}
+}
+
+// linkedWorkspace returns the workspace under which Roles lists a member of an Enterprise
+// Grid organization. A command names the current workspace and a click the home workspace,
+// but the user ID is the same in both. It returns current unless exactly one other is listed.
+func (a *App) linkedWorkspace(current, userID string) string {
+	var found []string
+	for _, roles := range a.opts.Catalog().Roles {
+		for _, user := range roles.Spec.Users {
+			if user == nil {
+				continue
+			}
+			for _, identity := range user.Identities {
+				account, isSlack := strings.CutPrefix(identity, "slack:")
+				if team, id, _ := strings.Cut(account, "/"); isSlack && id == userID && !slices.Contains(found, team) {
+					found = append(found, team)
+				}
+			}
+		}
+	}
+	if len(found) != 1 {
+		return current
+	}
+	return found[0]
 }
 
 // showRun responds with a run's status message, without its buttons.

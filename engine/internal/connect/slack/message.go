@@ -43,23 +43,21 @@ const (
 // ask. customText is optional markup from the workflow's author.
 func (a *App) buildRunMessage(ctx context.Context, ask connect.Ask, run *events.RunView, customText string) messageContent {
 	if run.Workflow == a.opts.Carrier && customText != "" {
-		return messageContent{truncate(customText, maxMessageLength), splitIntoSections(customText)}
+		return messageContent{truncate(customText, maxMessageLength), sectionsWithin(customText, maxBlocksLength)}
 	}
 	m := messageContent{text: fmt.Sprintf("%s: %s", escapeLine(run.Title), statusLine(run))}
 	m.blocks = append(m.blocks, sectionBlock("*"+formatLink(a.opts.Link(run.ID), escapeLine(run.Title))+"* "+escapeLine(run.ID), statusLine(run)))
-	m.blocks = append(m.blocks, splitIntoSections(customText)...)
-	open := pendingApproval(run)
-	if open == nil {
-		return m
+	if open := pendingApproval(run); open != nil {
+		m.blocks = append(m.blocks, sectionBlock(a.describeChanges(ctx, ask, run, open)...))
+		if len(open.Plans) > 0 {
+			m.blocks = append(m.blocks, sectionBlock(describePlans(run, open.Plans)...))
+		}
+		m.blocks = append(m.blocks, sectionBlock(describeRequirements(run, open)...))
+		if len(open.Can) > 0 {
+			m.blocks = append(m.blocks, a.approvalButtons(run, open, ""))
+		}
 	}
-	m.blocks = append(m.blocks, sectionBlock(a.describeChanges(ctx, ask, run, open)...))
-	if len(open.Plans) > 0 {
-		m.blocks = append(m.blocks, sectionBlock(describePlans(run, open.Plans)...))
-	}
-	m.blocks = append(m.blocks, sectionBlock(describeRequirements(run, open)...))
-	if len(open.Can) > 0 {
-		m.blocks = append(m.blocks, a.approvalButtons(run, open, ""))
-	}
+	m.blocks = slices.Insert(m.blocks, 1, sectionsWithin(customText, maxBlocksLength-blocksLength(m.blocks))...)
 	return m
 }
 

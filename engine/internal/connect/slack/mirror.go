@@ -58,6 +58,7 @@ func (a *App) slackChannelFor(name string) string {
 // postedMessage is the stored state of a run's message in one channel.
 type postedMessage struct {
 	TS      string    `json:"ts,omitempty"`      // Slack's message ID; empty until it is posted
+	Channel string    `json:"channel,omitempty"` // where Slack posted it; for a direct message, this is not the user's ID
 	Hash    string    `json:"hash,omitempty"`    // hash of the content
 	Own     string    `json:"own,omitempty"`     // custom markup from the workflow's author
 	Covers  time.Time `json:"covers,omitzero"`   // the message reflects notifications up to this time, so they need no thread reply
@@ -82,7 +83,7 @@ func Outcome(memory []byte) (sent bool, refusal string) {
 
 // postRetryInterval is the delay before retrying a message that Slack rejected. By
 // then, a user may have invited the app to the channel.
-const postRetryInterval = 10 * time.Minute
+const postRetryInterval = 5 * time.Minute
 
 // postRetryWindow is how long after a run ends its rejected message is still
 // retried.
@@ -207,11 +208,11 @@ func (u *channelUpdate) syncMessage(ctx context.Context) error {
 	content := slack.MsgOptionCompose(slack.MsgOptionText(m.text, false), slack.MsgOptionBlocks(m.blocks...), slack.MsgOptionDisableLinkUnfurl())
 	switch {
 	case u.TS == "":
-		ts, err := u.postMessage(ctx, content)
+		channel, ts, err := u.postMessage(ctx, content)
 		if err != nil {
 			return err
 		}
-		u.TS, u.Hash, u.Changed = ts, hash, time.Now()
+		u.Channel, u.TS, u.Hash, u.Changed = channel, ts, hash, time.Now()
 		if u.lastNotification != nil {
 			u.Covers = u.lastNotification.at
 		}
@@ -221,7 +222,7 @@ func (u *channelUpdate) syncMessage(ctx context.Context) error {
 		if err := u.limiter.wait(ctx, u.channelID); err != nil {
 			return err
 		}
-		if _, _, _, err := u.api.UpdateMessageContext(ctx, u.channelID, u.TS, content); err != nil {
+		if _, _, _, err := u.api.UpdateMessageContext(ctx, cmp.Or(u.Channel, u.channelID), u.TS, content); err != nil {
 			return err
 		}
 		u.Hash, u.Changed = hash, time.Now()
@@ -229,10 +230,9 @@ func (u *channelUpdate) syncMessage(ctx context.Context) error {
 	return u.postReplies(ctx)
 }
 
-func (u *channelUpdate) postMessage(ctx context.Context, content slack.MsgOption) (ts string, err error) {
+func (u *channelUpdate) postMessage(ctx context.Context, content slack.MsgOption) (channel, ts string, err error) {
 	if err := u.limiter.wait(ctx, u.channelID); err != nil {
-		return "", err
+		return "", "", err
 	}
-	_, ts, err = u.api.PostMessageContext(ctx, u.channelID, content)
-	return ts, err
+	return u.api.PostMessageContext(ctx, cmp.Or(u.Channel, u.channelID), content)
 }

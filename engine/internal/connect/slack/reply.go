@@ -28,7 +28,7 @@ func (u *channelUpdate) postReplies(ctx context.Context) error {
 		if broadcast {
 			options = append(options, slack.MsgOptionBroadcast())
 		}
-		if _, err := u.postMessage(ctx, slack.MsgOptionCompose(options...)); err != nil {
+		if _, _, err := u.postMessage(ctx, slack.MsgOptionCompose(options...)); err != nil {
 			return err
 		}
 		u.Replied = news[i].ID

@@ -336,3 +336,35 @@ func TestCheck_ReturnsWorkspaceName(t *testing.T) {
 		c.Secrets[secret] = was
 	}
 }
+
+func TestCommand_EnterpriseGridUsesHomeIdentity(t *testing.T) {
+	o := newFixture(t, 1)
+	if m := o.CommandIn("E1", "T2", "ULI", "help"); !strings.Contains(m.Text, "/penstock why") {
+		t.Errorf("in another workspace of the organization: %q", m.Text)
+	}
+	if m := o.CommandIn("", "T2", "ULI", "help"); !strings.Contains(m.Text, "not linked") {
+		t.Errorf("in an unrelated workspace: %q", m.Text)
+	}
+}
+
+func TestDirectMessage_IsUpdated(t *testing.T) {
+	o := newFixture(t, 1)
+	o.catalog.Channels["releases"].Spec.Chat.To = "ULI"
+	o.startMirror()
+	o.notify("")
+	o.Until("a direct message", func() bool { return len(o.Messages("DLI")) == 1 })
+	o.Click("ULI", o.Messages("DLI")[0], "approve")
+	o.Until("its update", func() bool { return strings.Contains(o.Messages("DLI")[0].Shown(), "1 more lead") })
+}
+
+func TestApproval_LongNotesKeepButtons(t *testing.T) {
+	o := newFixture(t, 1)
+	for i := range 20 {
+		o.run.Waiting[0].Bound[fmt.Sprint("inputs.note", i)] = strings.Repeat("value ", 40)
+	}
+	o.emitEvent(events.Notification, events.Happening{Channel: "releases", Text: strings.Repeat("A line of release notes.\n", 600)})
+	o.startMirror()
+	if m := o.waitForMessage("release notes"); !m.Has("approve") {
+		t.Errorf("no buttons in %s", m.Shown())
+	}
+}

@@ -1,6 +1,7 @@
 package slack
 
 import (
+	"encoding/json"
 	"fmt"
 	"regexp"
 	"strings"
@@ -18,6 +19,7 @@ const (
 	maxMessageLength     = 4000
 	maxConfirmLength     = 300
 	maxButtonValueLength = 2000
+	maxBlocksLength      = 12000 // all blocks of a message; undocumented, and reported to be about 13,000
 )
 
 // markupEscaper escapes the control characters of Slack markup.
@@ -147,4 +149,24 @@ func splitIntoSections(text string) (all []slack.Block) {
 		rest = rest[n:]
 	}
 	return all
+}
+
+// blocksLength returns the length of blocks in JSON, without optional escapes.
+func blocksLength(blocks []slack.Block) int {
+	var text strings.Builder
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(blocks) // blocks contain only strings and booleans
+	return utf16Length(text.String())
+}
+
+// sectionsWithin is splitIntoSections, with the text shortened until the blocks fit in
+// limit characters.
+func sectionsWithin(text string, limit int) []slack.Block {
+	for n := limit; n > 1; n = n * 9 / 10 {
+		if all := splitIntoSections(truncate(text, n)); blocksLength(all) <= limit {
+			return all
+		}
+	}
+	return nil
 }

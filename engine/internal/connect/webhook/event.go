@@ -169,7 +169,7 @@ func (e *Event) trim() {
 		size += len(p) + 3
 	}
 	if size > maxPaths {
-		e.Paths = nil
+		e.Paths, e.Incomplete = nil, "the list of changed files is too large for an event"
 	}
 }
 

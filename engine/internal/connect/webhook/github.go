@@ -9,7 +9,8 @@ import (
 	"github.com/penstock-cd/penstock/events/forgeapi"
 )
 
-// Gitea, Forgejo and Gogs send GitHub's payloads with a few additions.
+// Gitea and Forgejo send GitHub's payloads with a few additions. Gogs is not supported,
+// but its similar payloads are read so that existing webhooks keep working.
 var (
 	gitHubEvents = map[string]parseFunc{"push": parseGitHubPush, "pull_request": parseGitHubPullRequest, "pull_request_review": parseGitHubReview, "release": parseGitHubRelease,
 		"issue_comment": parseGitHubComment, "workflow_run": parseGitHubWorkflowRun}

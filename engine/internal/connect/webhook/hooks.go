@@ -101,15 +101,16 @@ func (s *Site) Install(ctx context.Context, repository, address, secret string) 
 			return Hook{}, err
 		}
 	}
-	method, path := http.MethodPost, s.hooks(repository)
+	method, path, request := http.MethodPost, s.hooks(repository), s.hookRequest(address, secret)
 	if keep >= 0 {
 		method, path = http.MethodPut, path+"/"+url.PathEscape(old[keep].ID)
 		if s.kind == connect.GitHub {
 			method = http.MethodPatch
+			delete(request, "name") // only the request that creates a webhook has this field
 		}
 	}
 	var made forgeapi.Payload
-	if err := s.api.Do(ctx, method, path, s.hookRequest(address, secret), &made); err != nil {
+	if err := s.api.Do(ctx, method, path, request, &made); err != nil {
 		return Hook{}, err
 	}
 	return hookOf(made), nil

@@ -168,8 +168,15 @@ func (s *Server) Submit(user, block, field, text string) {
 // Command runs /penstock as user and returns the ephemeral response.
 func (s *Server) Command(user, text string) Message {
 	s.t.Helper()
+	return s.CommandIn("", Team, user, text)
+}
+
+// CommandIn is Command in a given workspace. enterprise is its Enterprise Grid
+// organization, or "".
+func (s *Server) CommandIn(enterprise, team, user, text string) Message {
+	s.t.Helper()
 	before := len(s.Private(user))
-	fields := map[string]string{"command": "/penstock", "text": text, "team_id": Team, "user_id": user, "channel_id": "C1", "response_url": s.responseURL(user), "trigger_id": "t", "is_enterprise_install": "false"}
+	fields := map[string]string{"command": "/penstock", "text": text, "enterprise_id": enterprise, "team_id": team, "user_id": user, "channel_id": "C1", "response_url": s.responseURL(user), "trigger_id": "t", "is_enterprise_install": "false"}
 	form, payload := url.Values{}, map[string]any{}
 	for name, value := range fields {
 		form.Set(name, value)

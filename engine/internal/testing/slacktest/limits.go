@@ -14,6 +14,9 @@ func checkMessageLimits(m *Message) string {
 	if len(m.Blocks) > 50 {
 		return fmt.Sprintf("there are %d blocks", len(m.Blocks))
 	}
+	if n := utf16Len(m.Shown()) - utf16Len(m.Text); n > 13000 {
+		return fmt.Sprintf("the blocks have %d characters", n)
+	}
 	for _, b := range m.Blocks {
 		if why := b.checkLimits(); why != "" {
 			return why

@@ -258,11 +258,16 @@ func (s *Server) executeMethod(method, token string, args map[string]any) map[st
 		s.dialogs = append(s.dialogs, view)
 		return map[string]any{"ok": true, "view": view}
 	case "chat.postMessage", "chat.update":
-		refusal, there := s.channels[arg("channel")]
+		channel := arg("channel")
+		if user, direct := strings.CutPrefix(channel, "U"); direct && method == "chat.postMessage" { // only this method accepts a user ID
+			channel = "D" + user
+			s.channels[channel] = ""
+		}
+		refusal, there := s.channels[channel]
 		if !there {
 			refusal = "channel_not_found"
 		}
-		m := &Message{Channel: arg("channel"), Thread: arg("thread_ts"), Text: arg("text"), Broadcast: arg("reply_broadcast") == "true"}
+		m := &Message{Channel: channel, Thread: arg("thread_ts"), Text: arg("text"), Broadcast: arg("reply_broadcast") == "true"}
 		if blocks := arg("blocks"); blocks != "" && json.Unmarshal([]byte(blocks), &m.Blocks) != nil {
 			refusal = "invalid_blocks_format"
 		}

@@ -12,7 +12,7 @@ spec:
     suites: {type: list(string), default: [unit]}
   triggers:
     - event: dev.cdevents.change.merged.*
-      when: event.data.subject.content.repository.id == "acme/checkout"
+      when: event.data.subject.content.repository.id == "acme/checkout" && event.data.customData.branch == "main"
       inputs:
         commit: '${{ event.data.customData.sha }}'
         repository: '${{ event.data.customData.?url.orValue("https://git.acme.example/checkout.git") }}'

@@ -9,7 +9,7 @@ spec:
     change: {type: string, default: a change}
   triggers:                                   # this event on the bus starts a run
     - event: dev.cdevents.change.merged.*
-      when: event.data.subject.content.repository.id == "shop"
+      when: event.data.subject.content.repository.id == "shop" && event.data.customData.branch == "main"
       inputs:
         repository: '${{ event.data.customData.clone }}'
         commit: '${{ event.data.customData.sha }}'
