@@ -11,6 +11,7 @@ package changes
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -59,7 +60,16 @@ type Change struct {
 	state       *run.State // the run's state when the change started
 	view        events.Change
 	undone      bool
+
+	// The log sequence number and outcome of the run's first end after the change. What
+	// a later retry does to the run is not evidence for this change.
+	endSeq  uint64
+	outcome string
 }
+
+// Lock returns the environment or FLAG@ENVIRONMENT of a change, and the number of the
+// lock grant under which it was made.
+func (c *Change) Lock() (place string, grant int64) { return c.environment, c.grant }
 
 // entry holds the decisions made when a run acquired an environment's lock.
 type entry struct {
@@ -72,7 +82,9 @@ type entry struct {
 type vote struct {
 	events.DecisionView
 	environments []string
-	void         bool // the approval ended without being granted
+	// Log sequence numbers of the records in which the approval ended without being
+	// granted, and in which the vote became stale; 0 if that has not happened.
+	voidSeq, staleSeq uint64
 }
 
 // testResult is the result of the test task at a path.
@@ -162,6 +174,11 @@ func (r *Run) applyEvent(seq uint64, at time.Time, rec *record.Record, e *record
 	case events.TaskFinished:
 		r.taskFinished(at, rec, h)
 	case events.RunFinished:
+		for _, c := range r.Changes {
+			if c.endSeq == 0 {
+				c.endSeq, c.outcome = seq, h.Outcome
+			}
+		}
 		r.outcome = h.Outcome
 	case events.RunRetried:
 		r.outcome, r.again = "", &events.Again{By: h.By, At: at, From: h.To, Reason: h.Reason}
@@ -388,7 +405,7 @@ func (r *Run) addVote(at time.Time, rec *record.Record, h *events.Happening) {
 func (r *Run) markStale(h *events.Happening) {
 	for i := len(r.votes) - 1; i >= 0; i-- {
 		if s := &r.votes[i]; s.By == h.By && s.Decision == h.Decision && s.State == h.State {
-			s.Stale = true
+			s.staleSeq = cmp.Or(s.staleSeq, r.Last)
 			return
 		}
 	}
@@ -399,7 +416,7 @@ func (r *Run) markStale(h *events.Happening) {
 func (r *Run) closeApproval(h *events.Happening) {
 	for i := range r.votes {
 		if s := &r.votes[i]; s.State == h.State && h.Outcome != events.Succeeded {
-			s.void = true
+			s.voidSeq = cmp.Or(s.voidSeq, r.Last)
 		}
 	}
 }

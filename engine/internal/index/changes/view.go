@@ -1,6 +1,7 @@
 package changes
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -24,7 +25,7 @@ func (r *Run) View(i int, parents []*Run, defs Catalogs) events.Change {
 	v, st := c.view, c.state
 	v.ID, v.Environment, v.At = fmt.Sprintf("%s/%d", r.ID, i+1), c.environment, c.at.UTC()
 	v.EndedAt = utc(v.EndedAt)
-	v.Run, v.Workflow, v.Definition, v.Origin, v.Title, v.Outcome = r.ID, r.workflow, r.definition, st.Origin, st.Title, r.outcome
+	v.Run, v.Workflow, v.Definition, v.Origin, v.Title, v.Outcome = r.ID, r.workflow, r.definition, st.Origin, st.Title, cmp.Or(c.outcome, r.outcome)
 	v.StartedBy, v.StartedAt, v.Via, v.Cause, v.Parent, v.Again = r.by, utc(&r.began), r.via, r.cause, r.Parent, c.again
 	v.Authors = st.Authors
 	if c.undone {
@@ -91,7 +92,9 @@ func utc(t *time.Time) *time.Time {
 
 // addVotes adds the approvals and objections that apply to a change.
 func (r *Run) addVotes(c *Change, v *events.Change) {
+	beforeEnd := func(seq uint64) bool { return seq > 0 && (c.endSeq == 0 || seq <= c.endSeq) }
 	for i, s := range r.votes {
+		s.Stale = beforeEnd(s.staleSeq)
 		if v.EndedAt != nil && s.At.After(*v.EndedAt) || len(s.environments) > 0 && !slices.Contains(s.environments, c.environment) {
 			continue
 		}
@@ -101,7 +104,7 @@ func (r *Run) addVotes(c *Change, v *events.Change) {
 		later := slices.ContainsFunc(r.votes[i+1:], func(l vote) bool {
 			return l.By == s.By && l.State == s.State && l.Decision != events.Escalate && (v.EndedAt == nil || !l.At.After(*v.EndedAt))
 		})
-		if (s.Decision == events.Approve || s.Decision == events.Defer) && !later && !s.void && !s.Stale {
+		if (s.Decision == events.Approve || s.Decision == events.Defer) && !later && !beforeEnd(s.voidSeq) && !s.Stale {
 			v.Approvals = append(v.Approvals, s.DecisionView)
 		}
 	}
