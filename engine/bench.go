@@ -40,6 +40,9 @@ func startForBench(ctx context.Context, s bench.Setup) (*bench.Engine, error) {
 	if s.External == "" {
 		o.Listen = broker.ListenNot
 	}
+	if s.HTTP {
+		o.HTTP = "127.0.0.1:0"
+	}
 	e, err := New(o)
 	if err != nil {
 		return nil, err

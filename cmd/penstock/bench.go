@@ -53,7 +53,7 @@ The other benchmarks start their own processes:
   B8  time to check 1,000 workflow files and run 1,000 scenarios
   B9  failed requests during deployments
   B10 time until a rollback has moved all traffic, under load
-  B11 history and rollback with 500 services and 10,000 runs`,
+  B11 runs, reports, pages and rollbacks with 500 services and 10,000 runs`,
 		Example: `  penstock bench
   penstock bench --only B4 --runs 1000000
   penstock bench --only B1 --inflight 100,1000,4000 --seconds 5

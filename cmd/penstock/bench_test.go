@@ -128,7 +128,7 @@ func TestBenchComparesSizes(t *testing.T) {
 	}
 	got := runCLI(t, "bench", "--only", "B11", "--dir", t.TempDir(), "-o", "json")
 	var report engine.BenchReport
-	if err := json.Unmarshal([]byte(got.out), &report); err != nil || len(report.Results) != 4 {
+	if err := json.Unmarshal([]byte(got.out), &report); err != nil || len(report.Results) != 10 {
 		t.Fatalf("%v: %s%s", err, got.out, got.stderr)
 	}
 }

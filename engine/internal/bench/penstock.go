@@ -29,6 +29,7 @@ type Setup struct {
 	Dir       string // data directory
 	External  string // config file of an external NATS server; empty means an embedded server with no listener
 	Sync      string
+	HTTP      bool   // serve the HTTP API and the console on a loopback port
 	Workflows string // directory of definitions
 	Log       *slog.Logger
 	Observe   func(partition.Entry) // if not nil, called with each state as it is stored

@@ -6,6 +6,10 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
+	"net/http/cookiejar"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -56,6 +60,14 @@ spec:
     failed: {final: failed}
 `
 
+// flagDefinition defines the feature flag of a service.
+const flagDefinition = `---
+apiVersion: penstock/v1
+kind: Flag
+metadata: {name: NAME-feature}
+spec: {shares: {NAME-staging: 100}}
+`
+
 const (
 	runsPerService  = 20
 	unpromotedRuns  = 3 // the last runs of each service stop at staging
@@ -65,8 +77,11 @@ const (
 // installation is an engine with many services, and an administrator's connection to it.
 type installation struct {
 	*Engine
-	admin    *bus.Conn
-	services int
+	admin     *bus.Conn
+	console   *http.Client // signed in as the administrator
+	url       string
+	services  int
+	extraRuns map[int]int // runs after the first runsPerService, by service
 }
 
 func serviceName(n int) string { return fmt.Sprint("service", n) }
@@ -81,17 +96,20 @@ func (o Options) newInstallation(ctx context.Context, dir string, services int) 
 	err := os.MkdirAll(definitions, 0o700)
 	for n := 0; n < services && err == nil; n++ {
 		name := serviceName(n)
-		err = os.WriteFile(filepath.Join(definitions, name+".yaml"), []byte(strings.ReplaceAll(serviceDefinitions, "NAME", name)), 0o600)
+		err = os.WriteFile(filepath.Join(definitions, name+".yaml"), []byte(strings.ReplaceAll(serviceDefinitions+flagDefinition, "NAME", name)), 0o600)
 	}
 	if err != nil {
 		return nil, err
 	}
-	e, err := o.start(ctx, Setup{Dir: filepath.Join(dir, "data"), Sync: broker.SyncLazy, Workflows: definitions, Log: o.Log})
+	e, err := o.start(ctx, Setup{Dir: filepath.Join(dir, "data"), Sync: broker.SyncLazy, HTTP: true, Workflows: definitions, Log: o.Log})
 	if err != nil {
 		return nil, err
 	}
-	in := &installation{Engine: e, services: services}
+	in := &installation{Engine: e, url: e.Info().HTTP, services: services, extraRuns: map[int]int{}}
 	credential, err := e.Broker.AddPrincipal(bus.KindAdmin, "bench", "")
+	if err == nil {
+		err = in.signIn(credential.Token)
+	}
 	if err == nil {
 		in.admin, err = bus.Connect(ctx, &credential, bus.InProcess(e.Broker.InProcess()), bus.WithLogger(o.Log))
 	}
@@ -116,7 +134,50 @@ func (o Options) newInstallation(ctx context.Context, dir string, services int) 
 	return in, nil
 }
 
+// signIn starts a console session.
+func (in *installation) signIn(token string) error {
+	jar, err := cookiejar.New(nil)
+	if err != nil {
+		return err
+	}
+	in.console = &http.Client{Jar: jar, Transport: &http.Transport{}}
+	res, err := in.console.PostForm(in.url+"/signin", url.Values{"token": {token}})
+	if err != nil {
+		return err
+	}
+	return res.Body.Close()
+}
+
+// loadPage loads a console page, which must contain want.
+func (in *installation) loadPage(ctx context.Context, path, want string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, in.url+path, nil)
+	if err != nil {
+		return err
+	}
+	res, err := in.console.Do(req)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	page, err := io.ReadAll(res.Body)
+	if err == nil && (res.StatusCode != http.StatusOK || !strings.Contains(string(page), want)) {
+		return fmt.Errorf("page %s has status %d and must contain %q", path, res.StatusCode, want)
+	}
+	return err
+}
+
+// awaitOutbox waits until the tasks and events of all records are stored.
+func (in *installation) awaitOutbox(ctx context.Context) error {
+	for in.Behind() > 0 {
+		if err := sleepContext(ctx, time.Millisecond); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (in *installation) close() error {
+	in.console.CloseIdleConnections()
 	in.admin.Close()
 	return in.Stop()
 }
