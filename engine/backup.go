@@ -84,7 +84,12 @@ func backupConns(b *broker.Broker) backup.Conns {
 // Restore restores a backup into the data directory of o, which must be empty, or
 // into the external server that o names, which must have none of the streams. All
 // partitions are stopped afterward; see package backup.
-func Restore(ctx context.Context, o Options, file io.ReadSeeker) (m *BackupManifest, err error) {
+func Restore(ctx context.Context, o Options, file io.ReadSeeker) (*BackupManifest, error) {
+	return restore(ctx, o, file, func(*broker.Broker) error { return nil })
+}
+
+// restore implements Restore, and calls inspect with the restored store.
+func restore(ctx context.Context, o Options, file io.ReadSeeker, inspect func(*broker.Broker) error) (m *BackupManifest, err error) {
 	// Verify first, so that an invalid file leaves nothing behind.
 	if _, err := backup.Verify(file); err != nil {
 		return nil, err
@@ -118,7 +123,10 @@ func Restore(ctx context.Context, o Options, file io.ReadSeeker) (m *BackupManif
 	}
 	// Create the streams that were added after the backup's version, and set the limits
 	// of all streams.
-	return m, b.MakeStreams(ctx)
+	if err := b.MakeStreams(ctx); err != nil {
+		return m, err
+	}
+	return m, inspect(b)
 }
 
 // writePrincipals saves the principals for the next start.

@@ -142,7 +142,7 @@ func (e *Engine) healthReport() (h cluster.Health) {
 		return true
 	})
 	slices.SortFunc(h.Differ, func(a, b cluster.Stopped) int { return a.Partition - b.Partition })
-	h.Clock = e.owner.ClockHeld()
+	h.Running, h.Clock = e.runningPartitions(stopped), e.owner.ClockHeld()
 	if e.sources != nil {
 		h.Folders = e.sources.Differ()
 	}
@@ -209,6 +209,10 @@ func (e *Engine) runScheduleSync(ctx context.Context) {
 			case <-e.resyncSchedules:
 			case <-ctx.Done():
 			}
+			continue
+		}
+		if e.allStopped() { // already reported, and expected after a restore
+			e.awaitResumed(ctx)
 			continue
 		}
 		if ctx.Err() == nil {

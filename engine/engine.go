@@ -142,6 +142,8 @@ type Engine struct {
 	defs             *definitions.Store
 	index            *index.Index
 	flags            *flags.Flags
+	flagSwitches     *flags.Queue // flags that were turned off while their partition was stopped
+	stopped          stoppedPartitions
 	logFollower      *logFollower // feeds the index from the log; nil if the partition owner feeds it directly
 	owner            *partition.Owner
 	peers            *cluster.Peers
@@ -281,6 +283,9 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if err := e.repairCheckpoints(ctx); err != nil {
 		return err
 	}
+	if err := e.loadStoppedPartitions(ctx); err != nil {
+		return err
+	}
 	if e.wrapJournal != nil {
 		e.log = e.wrapJournal(e.log)
 	}
@@ -293,6 +298,9 @@ func (e *Engine) open(ctx context.Context) (err error) {
 		return err
 	}
 	if e.connections, err = connect.Open(ctx, e.kv, e.secrets); err != nil {
+		return err
+	}
+	if e.flagSwitches, err = flags.OpenQueue(ctx, e.kv); err != nil {
 		return err
 	}
 	if e.mirrorState, err = broker.Bucket(ctx, e.js.engine, events.BucketMirrors); err != nil {
@@ -321,7 +329,7 @@ func (e *Engine) initComponents(ctx context.Context) error {
 		return err
 	}
 	e.index = index.New()
-	e.flags = flags.New(flags.Source{Definitions: e.defs.Current, Place: e.index.Environment, Changed: e.index.Flagged})
+	e.flags = flags.New(flags.Source{Definitions: e.defs.Current, Place: e.index.Environment, Changed: e.index.Flagged, Stopped: e.stoppedNow, Queue: e.flagSwitches})
 	if e.wallClock == nil {
 		e.wallClock = time.Now
 	}
@@ -478,6 +486,7 @@ func (e *Engine) serve(parent context.Context) error {
 		work.Go(func() { e.runTaskRepublisher(ctx) })
 		work.Go(func() { e.watchHealth(ctx) })
 		work.Go(func() { e.watchWaits(ctx) })
+		work.Go(func() { e.flagSwitches.Run(ctx, e.peers.Do, e.o.Log) })
 		work.Go(func() { e.runSlackSockets(ctx) })
 		if e.httpListener != nil {
 			work.Go(func() { fail("http", e.serveHTTP(ctx)) })

@@ -68,6 +68,9 @@ func (e *Engine) degradations() map[string]string {
 		all["store"] = full.Error()
 	}
 	if e.membership.Held().Has(e.sourcesSingleton) {
+		if why := e.sources.OwnerProblem(); why != "" {
+			all["definitions"] = why
+		}
 		for _, src := range e.sources.Status() {
 			if src.Error != "" {
 				all["definitions"] = fmt.Sprintf("cannot read %s: %s", src.Source, src.Error)
@@ -75,7 +78,7 @@ func (e *Engine) degradations() map[string]string {
 		}
 	}
 	failing, _ := e.connectionFailure.Load().(string)
-	if why := cmp.Or(e.disconnectedChannelProblem(), failing); why != "" {
+	if why := cmp.Or(e.lostSecretsProblem(), e.disconnectedChannelProblem(), failing); why != "" {
 		all["connections"] = why
 	}
 	if stuck := e.stuckEnvironments(); len(stuck) > 0 {

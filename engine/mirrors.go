@@ -44,8 +44,10 @@ func (e *Engine) runMirrors(ctx context.Context) {
 
 // restartOnConnectionChange calls start, and calls it again whenever the connections
 // change, until ctx is done. Before each restart, it cancels the previous call's
-// context and waits for its goroutines.
+// context and waits for its goroutines. The first call waits until a restored
+// installation is resumed, so that a test of a backup contacts no external service.
 func (e *Engine) restartOnConnectionChange(ctx context.Context, start func(ctx context.Context, all *sync.WaitGroup)) {
+	e.awaitResumed(ctx)
 	for ctx.Err() == nil {
 		changed := e.connections.Changed()
 		running, stop := context.WithCancel(ctx)
@@ -117,6 +119,17 @@ func (e *Engine) callService(ctx context.Context, who service.Principal, verb st
 		return nil
 	}
 	return json.Unmarshal(a.Result, result)
+}
+
+// lostSecretsProblem describes the connections that have lost secrets, or returns "".
+func (e *Engine) lostSecretsProblem() string {
+	var problems []string
+	for _, c := range e.connections.All() {
+		if problem := c.LostProblem(); problem != "" {
+			problems = append(problems, problem)
+		}
+	}
+	return strings.Join(problems, "; ")
 }
 
 // disconnectedChannelProblem describes the first channel that posts to a chat

@@ -33,10 +33,10 @@ const (
 	VerbEvents       = "event.list"          // ReadEvents → EventPage
 	VerbPublish      = "event.publish"       // Event in structured JSON → nothing
 	VerbApply        = "definition.apply"    // Apply → Applied
-	VerbDefinitions  = "definition.list"     // nothing → Definitions
+	VerbDefinitions  = "definition.list"     // ListDefinitions → Definitions
 	VerbTexts        = "definition.read"     // ReadDefinitions → DefinitionPage
 	VerbServer       = "server.info"         // nothing → ServerInfo
-	VerbEnvironments = "environment.list"    // nothing → Environments
+	VerbEnvironments = "environment.list"    // ListEnvironments → Environments
 	VerbEnvFree      = "environment.free"    // FreeEnvironment → nothing
 	VerbEnvHold      = "environment.hold"    // HoldEnvironment → nothing
 	VerbEnvUnhold    = "environment.unhold"  // HoldEnvironment → nothing
@@ -732,10 +732,18 @@ type Definition struct {
 	Author string `json:"author,omitempty"` // email address of that commit's author, or the user who applied it
 }
 
+// ListDefinitions requests the active definitions.
+type ListDefinitions struct {
+	Unless string `json:"unless,omitempty" validate:"max=200"` // the version from an earlier response; if it is still current, the list is left empty
+}
+
 // Definitions lists the active definitions.
 type Definitions struct {
 	Catalog     string       `json:"catalog"` // digest of the whole set of definitions
 	Definitions []Definition `json:"definitions"`
+	// Version is set if the request has unless. It changes whenever the list, as the
+	// caller sees it, may have changed.
+	Version string `json:"version,omitempty"`
 }
 
 // ReadDefinitions reads the source text of one document, or of all documents in a
@@ -784,6 +792,12 @@ type ServerInfo struct {
 	// installation has no owner.
 	Owner string `json:"owner,omitempty"`
 	Wide  int    `json:"wide,omitempty"` // if there is no owner, the number of permissions that grant more than they state
+	// CoOwners are the other folders that the installation was created with. They may
+	// apply any definition until a permission names them or the owner is set again.
+	CoOwners []string `json:"coOwners,omitempty"`
+	// WithoutPermission are the users and bots that have a credential but no permission,
+	// and so can read only /metrics. Only administrators see them.
+	WithoutPermission []string `json:"withoutPermission,omitempty"`
 	// Deployed is set only in the response to a worker's Hello. It lists the
 	// environments in Hello.Targets that runs of this installation have deployed to.
 	Deployed []string `json:"deployed,omitempty"`
@@ -890,9 +904,17 @@ type WorkerInfo struct {
 	SeenAt time.Time `json:"seenAt"` // when its last status report arrived
 }
 
+// ListEnvironments selects environments. The zero value lists all of them.
+type ListEnvironments struct {
+	Environment string `json:"environment,omitempty" validate:"max=200"` // only environments with this name, in which * matches any string
+	Limit       int    `json:"limit,omitempty" validate:"gte=0"`         // maximum number of environments. If omitted, all are listed
+	Cursor      string `json:"cursor,omitempty" validate:"max=200"`      // the value of next from the previous page
+}
+
 // Environments lists the environments that are defined or were used.
 type Environments struct {
-	Environments []EnvironmentView `json:"environments"` // the environments, sorted by name
+	Environments []EnvironmentView `json:"environments"`   // the environments, sorted by name
+	Next         string            `json:"next,omitempty"` // set if there are more environments; pass it as cursor in the next request
 }
 
 // EnvironmentView is an environment and its current status.

@@ -14,6 +14,7 @@ import (
 	"github.com/penstock-cd/penstock/engine"
 	"github.com/penstock-cd/penstock/events/atomicfile"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 func (a *app) adminBackupCommand() *cobra.Command {
@@ -28,7 +29,8 @@ API. With --nats, it reads the NATS server directly and needs no engine. The
 backup is verified before the command succeeds.
 
 Keys and credentials in data directories are not included. If workers pin
-task-key.pem, store it with your secrets.`,
+task-key.pem, store it with your secrets. The secrets of connections are not
+included either, but env: and file: references to them are.`,
 		Example: `  penstock admin backup /backup
   penstock admin backup penstock.tar --nats nats://nats-1:4222 --creds /etc/penstock/creds`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
@@ -125,7 +127,9 @@ NATS server that has no Penstock streams. No engine may be running there.
 
 Because deployments may have happened after the backup, all runs stay stopped
 until you check what is deployed and start a new epoch (penstock admin
-new-epoch). A failed restore removes what it created and can be retried.`,
+new-epoch). Until then, feature flags are not served. The command prints what
+you must check and redo. A failed restore removes what it created and can be
+retried.`,
 		Example: `  penstock admin restore /backup/penstock-20261126T080000Z.tar --data /var/lib/penstock
   penstock admin restore penstock.tar --nats nats://nats-1:4222 --creds /etc/penstock/creds`,
 		RunE: func(cmd *cobra.Command, arg []string) error {
@@ -138,23 +142,50 @@ new-epoch). A failed restore removes what it created and can be retried.`,
 				return err
 			}
 			o.Log = newLogger(a.stderr, false)
-			m, err := engine.Restore(cmd.Context(), o, f)
+			m, checklist, err := engine.RestoreWithChecklist(cmd.Context(), o, f)
 			if err != nil {
 				return err
 			}
-			if err := a.printBackup(m, arg[0]); err != nil {
+			if a.output == "json" {
+				err = a.printJSON(map[string]any{"file": arg[0], "manifest": m, "checklist": checklist})
+			} else {
+				err = a.printBackup(m, arg[0])
+			}
+			if err != nil {
 				return err
 			}
 			if workers, needed := engine.NeedTaskKey(o.Dir); needed && o.External == "" && o.Creds == "" && o.Context == "" {
 				a.printNote("the backup contains no keys: copy the old server's task-key.pem to %s before the first start, or these workers will reject their tasks until they get new credentials: %s", o.Dir, strings.Join(workers, ", "))
 			}
 			a.printNote("credentials were restored as of %s: check penstock auth list and revoke those of users who have left since", a.formatTime(m.Began))
+			a.printRestoreChecklist(checklist)
 			a.printNote("all runs are stopped: start the server, check what is deployed, then run penstock admin new-epoch --all --reason TEXT")
 			return nil
 		},
 	}
 	addExternalNATSFlags(cmd, &o)
 	return cmd
+}
+
+// maxListedFlags is how many flags a restore names.
+const maxListedFlags = 20
+
+// printRestoreChecklist prints what the operator must check or redo before runs resume.
+func (a *app) printRestoreChecklist(list *engine.RestoreChecklist) {
+	a.printNote("not in the backup: %s", strings.Join(list.Excluded, "; "))
+	for _, c := range list.Connections {
+		a.printNote("connection %s needs its secrets again: %s", oneLine(c.Name), oneLine(c.Command))
+	}
+	if names := list.Flags; len(names) > 0 {
+		if len(names) > maxListedFlags {
+			names = append(names[:maxListedFlags:maxListedFlags], fmt.Sprintf("%d more", len(names)-maxListedFlags))
+		}
+		a.printNote("feature flags are not served until runs resume: check %s with penstock flags, and run penstock flags off for any that was turned off or rolled back since the backup", oneLine(render.And(names)))
+	}
+	if folder, ok := strings.CutPrefix(list.Owner, "folder:"); ok {
+		a.printNote("the folder %s owns the installation: if it has another path on this host, run penstock admin owner PATH", oneLine(folder))
+	}
+	a.printNote("repeat what was done since the backup: holds (penstock environments hold), marks of bad versions, cancellations, connections, and definitions applied with penstock apply")
 }
 
 func (a *app) printBackup(m *engine.BackupManifest, path string) error {

@@ -18,7 +18,9 @@ func (a *app) adminOwnerCommand() *cobra.Command {
 		Long: `One definition source owns an installation and can apply any definition. Other
 sources can apply only what Roles allow. Only the owner and users with full
 access can apply Roles, so users cannot grant permissions that they do not have.
-Run penstock definitions to list the sources.
+Run penstock definitions to list the sources. The other folders of a server's
+first start share the owner's access until a permission names them or you set
+the owner.
 
 Without SOURCE, the command shows the owner. With SOURCE, it sets the owner and
 shows what changes; this requires an administrator. --dry-run changes nothing.
@@ -55,6 +57,9 @@ func (a *app) showOrSetOwner(ctx context.Context, q events.NameOwner) error {
 		info, err := fetch[events.ServerInfo](ctx, a, events.VerbServer, nil)
 		if err != nil {
 			return err
+		}
+		for _, folder := range info.CoOwners {
+			a.printNote("%s may also apply any definition; to end that, name it in a permission or set the owner again", oneLine(folder))
 		}
 		return printResult(a, events.OwnerNamed{Owner: info.Owner}, func(is events.OwnerNamed) { fmt.Fprintln(a.stdout, cmp.Or(stripControlChars(is.Owner), "none")) })
 	}

@@ -127,8 +127,28 @@ func (a *app) printCheckResult(files []parse.File, set *parse.Set, problems []wo
 	}
 	if a.output == "text" {
 		fmt.Fprintln(a.stdout, colorize(a.stdout, "ok", "ok")+" ("+summary+")")
+		if names := fileSecrets(set.Catalog()); len(names) > 0 {
+			a.printNote("tasks that list %s fail unless PENSTOCK_SECRET_FOLDERS on their worker includes the file's folder", oneLine(render.And(names)))
+		}
 	}
 	return nil
+}
+
+// fileSecrets describes the first few secrets that workers read from files.
+func fileSecrets(cat *workflows.Catalog) (names []string) {
+	const maxNamed = 5
+	for _, name := range slices.Sorted(maps.Keys(cat.Environments)) {
+		secrets := cat.Environments[name].Spec.Secrets
+		for _, secret := range slices.Sorted(maps.Keys(secrets)) {
+			if cat.Called(name) == name && strings.HasPrefix(secrets[secret], "file:") {
+				names = append(names, "secret "+secret+" of "+name)
+			}
+		}
+	}
+	if len(names) > maxNamed {
+		return append(names[:maxNamed], fmt.Sprintf("%d more", len(names)-maxNamed))
+	}
+	return names
 }
 
 // formatGitHubAnnotation formats a problem as a GitHub Actions workflow command.

@@ -13,6 +13,7 @@ import (
 )
 
 func (a *app) environmentsCommand() *cobra.Command {
+	var req events.ListEnvironments
 	cmd := &cobra.Command{
 		Use:     "environments",
 		Aliases: []string{"environment", "env"},
@@ -27,9 +28,21 @@ BEHIND compares an environment with the ones that it promotes from.`,
 		Example: `  penstock environments
   penstock environments -o json | jq '.environments[] | {name, url}'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return fetchAndPrint(cmd.Context(), a, events.VerbEnvironments, nil, a.printEnvironments)
+			return fetchAndPrint(cmd.Context(), a, events.VerbEnvironments, req, func(list events.Environments) {
+				if len(list.Environments) == 0 && req.Environment+req.Cursor != "" {
+					a.printNote("no environments match")
+					return
+				}
+				if a.printEnvironments(list); list.Next != "" {
+					a.printNote("there are more environments; continue with --after %s", oneLine(list.Next))
+				}
+			})
 		},
 	}
+	f := cmd.Flags()
+	f.StringVarP(&req.Environment, "environment", "e", "", "only environments with this `NAME`, in which * matches any string")
+	f.IntVar(&req.Limit, "limit", 0, "maximum `NUMBER` of environments (default all)")
+	f.StringVar(&req.Cursor, "after", "", "only environments whose names sort after `NAME`")
 	cmd.AddCommand(a.compareCommand(), a.restartCommand(), a.stopCommand(), a.removeCommand(), a.unlockCommand(), a.holdCommand(), a.unholdCommand())
 	return cmd
 }

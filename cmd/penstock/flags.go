@@ -13,6 +13,8 @@ import (
 )
 
 func (a *app) flagsCommand() *cobra.Command {
+	var req events.ListFlags
+	var all bool
 	cmd := &cobra.Command{
 		Use:     "flags",
 		Aliases: []string{"flag"},
@@ -20,33 +22,89 @@ func (a *app) flagsCommand() *cobra.Command {
 		Long: `Lists feature flags. SHARE is the percentage of users who get the released
 variant. While a flag is off, no users get it; its share applies again when it
 is turned on. Flags that have served the same value to all users for a month are
-listed below the table, because they can be removed from your code.`,
+listed below the table, because they can be removed from your code.
+
+The table shows the environments in which a flag has a share or a release, or is
+turned off. --all and --environment also show the others, as does -o json unless
+you pass --used.`,
 		Example: `  penstock flags
+  penstock flags --flag 'checkout-*' --environment production
   penstock flags -o json | jq -r '.flags[] | select(.debt) | .name'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return fetchAndPrint(cmd.Context(), a, events.VerbFlags, nil, a.printFlags)
+			if all && req.Used {
+				return usagef("specify either --all or --used")
+			}
+			req.Used = req.Used || !all && req.Environment == "" && a.output != "json"
+			list, err := a.fetchFlags(cmd.Context(), req)
+			if err != nil {
+				return err
+			}
+			return printResult(a, list, func(list events.Flags) { a.printFlags(list, req) })
 		},
 	}
+	f := cmd.Flags()
+	f.StringVar(&req.Flag, "flag", "", "only flags with this `NAME`, in which * matches any string")
+	f.StringVarP(&req.Environment, "environment", "e", "", "only environments with this `NAME`, in which * matches any string")
+	f.BoolVar(&req.Used, "used", false, "only environments in which a flag has a share or a release, or is turned off")
+	f.BoolVar(&all, "all", false, "list every flag in every environment")
+	f.IntVar(&req.Limit, "limit", 0, "maximum `NUMBER` of flags (default all)")
+	f.StringVar(&req.Cursor, "after", "", "only flags whose names sort after `NAME`")
 	cmd.AddCommand(a.flagSwitchCommand(false), a.flagSwitchCommand(true), a.flagEvalCommand())
 	return cmd
 }
 
-func (a *app) printFlags(list events.Flags) {
+// flagsPerRequest is how many flags are requested at a time.
+const flagsPerRequest = 200
+
+// fetchFlags reads pages of flags until it has req.Limit of them, or all if that is 0.
+func (a *app) fetchFlags(ctx context.Context, req events.ListFlags) (events.Flags, error) {
+	list, limit := events.Flags{Flags: []events.FlagView{}}, req.Limit
+	for {
+		if req.Limit = flagsPerRequest; limit != 0 {
+			req.Limit = min(req.Limit, limit-len(list.Flags))
+		}
+		page, err := fetch[events.Flags](ctx, a, events.VerbFlags, req)
+		list.Flags, list.Next, req.Cursor = append(list.Flags, page.Flags...), page.Next, page.Next
+		if err != nil || page.Next == "" || len(list.Flags) == limit {
+			return list, err
+		}
+	}
+}
+
+func (a *app) printFlags(list events.Flags, req events.ListFlags) {
+	if len(list.Flags) == 0 && req.Flag+req.Cursor != "" {
+		a.printNote("no flags match")
+		return
+	}
 	if len(list.Flags) == 0 {
 		a.printNote("no flags are defined")
 		return
 	}
 	t := table{header: []string{"FLAG", "ENVIRONMENT", "SHARE", "SINCE", "BY RUN", "NOTE"}}
+	unavailable := false
 	for _, f := range list.Flags {
+		if len(f.Environments) == 0 && req.Used {
+			t.addRow(f.Name, "", "0%", "", "", "not released")
+		}
 		for _, p := range f.Environments {
+			unavailable = unavailable || p.Unavailable
 			share := fmt.Sprintf("%d%%", p.Share)
 			if p.Off != nil {
 				share = "off (" + share + ")"
+			}
+			if p.Unavailable {
+				share += ", not served"
 			}
 			t.addRow(f.Name, p.Environment, share, a.formatRelativeTime(p.Since, "ago"), p.Run, a.formatFlagNote(f.Name, p))
 		}
 	}
 	t.print(a.stdout, "")
+	if unavailable {
+		a.printNote("flags in stopped partitions are not served; turn off those that must stay off, then resume with penstock admin new-epoch")
+	}
+	if list.Next != "" {
+		a.printNote("there are more flags; continue with --after %s", oneLine(list.Next))
+	}
 	for _, f := range list.Flags {
 		if f.Debt != "" {
 			a.printNote("%s: %s", oneLine(f.Name), oneLine(f.Debt))
@@ -104,11 +162,13 @@ first: it sets the flag's initial share and then waits.`
 // printFlagSwitchEffect prints how turning a flag on or off affects users and any
 // release in progress.
 func (a *app) printFlagSwitchEffect(ctx context.Context, f events.SwitchFlag, on bool) {
-	list, _ := fetch[events.Flags](ctx, a, events.VerbFlags, nil) // best effort: the switch has already succeeded
+	list, _ := fetch[events.Flags](ctx, a, events.VerbFlags, events.ListFlags{Flag: f.Flag, Environment: f.Environment}) // best effort: the switch has already succeeded
 	for _, flag := range list.Flags {
 		for _, p := range flag.Environments {
 			switch {
 			case flag.Name != f.Flag || p.Environment != f.Environment:
+			case p.Unavailable:
+				a.printNote("the flag is not served while its partition is stopped, and stays off when the partition resumes")
 			case on && p.Holder != "" && !p.Unfinished:
 				a.printNote("the flag is on for %d%% of users, and run %s continues its release", p.Share, p.Holder)
 			case on:
@@ -173,7 +233,7 @@ values keep their type.`,
 }
 
 func completeFlags(ctx context.Context, a *app, _ []string) (out []string) {
-	list, _ := fetch[events.Flags](ctx, a, events.VerbFlags, nil)
+	list, _ := a.fetchFlags(ctx, events.ListFlags{Used: true})
 	for _, f := range list.Flags {
 		out = append(out, f.Name+"\t"+oneLine(f.Description))
 	}

@@ -47,6 +47,10 @@ func printResult[T any](a *app, v T, printText func(T)) error {
 // succeeded.
 func (a *app) printConfirmation(kind, name string, answer events.Answer, text string) error {
 	return printResult(a, map[string]any{kind: name, "record": answer.Record, "status": answer.Status}, func(map[string]any) {
+		if answer.Record == 0 { // the command is queued and has no record yet
+			fmt.Fprintln(a.stdout, oneLine(text))
+			return
+		}
 		fmt.Fprintf(a.stdout, "%s (record %d)\n", oneLine(text), answer.Record)
 	})
 }

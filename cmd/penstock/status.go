@@ -35,6 +35,9 @@ func (a *app) printStatus(info events.ServerInfo) {
 	if len(info.FlagDebts) > 0 {
 		printFields(a.stdout, "", "Stale flags", strings.Join(info.FlagDebts, ", ")+" (same value for all users); see penstock flags")
 	}
+	if len(info.WithoutPermission) > 0 {
+		printFields(a.stdout, "", "No permission", render.And(info.WithoutPermission)+" can read only /metrics; to read runs and events, they need a role with run.read in Roles")
+	}
 	if names := outdatedSupervisors(info.Workers); len(names) > 0 {
 		printFields(a.stdout, "", "Outdated", "the supervisor of "+render.And(names)+"; to replace it, deploy or run penstock environments restart "+shellQuote(names[0]))
 	}
@@ -74,6 +77,8 @@ func formatOwner(info events.ServerInfo) string {
 		return "none; set one with penstock admin owner"
 	case info.Owner == "apply":
 		return "administrators and roles with full access only"
+	case len(info.CoOwners) > 0:
+		return info.Owner + "; " + render.And(info.CoOwners) + " may also apply any definition"
 	}
 	return info.Owner
 }

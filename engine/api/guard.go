@@ -74,15 +74,19 @@ func (s *server) middleware() http.Handler {
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Cache-Control", "no-store")
 		r = s.withIdentity(r, id)
+		var unrouted *problem
+		if strings.HasPrefix(r.URL.Path, "/ofrep/") {
+			unrouted = routeRootOFREP(r)
+		}
 		next, route := s.mux.Handler(r)
-		if isFlagRoute(route) {
+		if isFlagRoute(route) || unrouted != nil {
 			allowAnyOrigin(h)
 		}
 		rec := &statusRecorder{ResponseWriter: w}
 		start := time.Now()
 		defer s.finishRequest(rec, r, cmp.Or(route, "none"), start)
-		if strings.HasPrefix(r.URL.Path, "/ofrep/") {
-			newProblem(http.StatusNotFound, events.CodeNotFound, "the base URL of a flag provider must include the environment, such as /flags/production").write(rec, r)
+		if unrouted != nil {
+			unrouted.write(rec, r)
 			return
 		}
 		if s.o.Console != nil && route == "" && !strings.HasPrefix(r.URL.Path, "/v1/") && noRouteProblem(next, r).Status == http.StatusNotFound && s.originCheck.Check(r) == nil {

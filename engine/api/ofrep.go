@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -19,6 +20,8 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/internal/index/flags"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -61,6 +64,13 @@ type flagValue struct {
 	Reason       string          `json:"reason,omitempty" enum:"STATIC,TARGETING_MATCH,SPLIT" doc:"Why this variant was chosen: all users get it, a targeting rule matched, or the rollout percentage decided." example:"SPLIT"`
 	ErrorCode    string          `json:"errorCode,omitempty" enum:"FLAG_NOT_FOUND,TARGETING_KEY_MISSING,INVALID_CONTEXT,PARSE_ERROR,GENERAL" doc:"Why the evaluation failed. The application then uses its own default."`
 	ErrorDetails string          `json:"errorDetails,omitempty" doc:"A readable description of the error."`
+	Metadata     *flagMetadata   `json:"metadata,omitempty" doc:"Warnings about the evaluation."`
+}
+
+// flagMetadata describes a problem that did not prevent an evaluation. It does not quote
+// rules, because anyone who loads a web page can read it.
+type flagMetadata struct {
+	Warning string `json:"warning" doc:"Which targeting rules were skipped because they cannot use the values in the context."`
 }
 
 // flagValues is the result of evaluating all flags for a user.
@@ -77,10 +87,12 @@ func allowAnyOrigin(h http.Header) {
 }
 
 // servePreflight responds to a CORS preflight request.
-func (s *server) servePreflight(w http.ResponseWriter, _ *http.Request) {
+func (s *server) servePreflight(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Access-Control-Allow-Methods", "POST")
-	h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, If-None-Match")
+	// Pages add headers of their own, such as traceparent.
+	h.Set("Access-Control-Allow-Headers", cmp.Or(strings.Join(r.Header.Values("Access-Control-Request-Headers"), ", "), "Authorization, Content-Type, If-None-Match"))
+	h.Set("Vary", "Access-Control-Request-Headers")
 	h.Set("Access-Control-Max-Age", "86400")
 	w.WriteHeader(http.StatusNoContent)
 }
@@ -88,7 +100,12 @@ func (s *server) servePreflight(w http.ResponseWriter, _ *http.Request) {
 // evaluateFlag evaluates one flag for a user.
 func (s *server) evaluateFlag(w http.ResponseWriter, r *http.Request) {
 	s.withEvaluationSlot(w, r, func(ctx context.Context, set *flags.Set, u flags.User) {
-		e := toFlagValue(set.Evaluate(ctx, r.PathValue("key"), u))
+		a := set.Evaluate(ctx, r.PathValue("key"), u)
+		if a.Unavailable {
+			writeFlagsUnavailable(w, r)
+			return
+		}
+		e := toFlagValue(a)
 		status := http.StatusOK
 		switch e.ErrorCode {
 		case "":
@@ -105,6 +122,10 @@ func (s *server) evaluateFlag(w http.ResponseWriter, r *http.Request) {
 // already has the result.
 func (s *server) evaluateFlags(w http.ResponseWriter, r *http.Request) {
 	s.withEvaluationSlot(w, r, func(ctx context.Context, set *flags.Set, u flags.User) {
+		if set.Unavailable() { // if only some flags are, the others must still be able to change
+			writeFlagsUnavailable(w, r)
+			return
+		}
 		out := flagValues{Flags: make([]flagValue, len(set.All)), EventStreams: s.flagEventStreams(callerFromContext(ctx), r.PathValue("environment"))}
 		for i, f := range set.All {
 			out.Flags[i] = toFlagValue(f.Evaluate(ctx, u))
@@ -124,6 +145,29 @@ func (s *server) evaluateFlags(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Write(body) // fails only if the client disconnected
 	})
+}
+
+// writeFlagsUnavailable responds with 503, on which applications keep their last values.
+func writeFlagsUnavailable(w http.ResponseWriter, r *http.Request) {
+	newProblem(http.StatusServiceUnavailable, events.CodeStopped, "the flag state may be out of date, because its partition is stopped; an administrator can resume it with penstock admin new-epoch").withRetryAfter(retryAfterFull).write(w, r)
+}
+
+// routeRootOFREP serves OFREP at the root of the server, for providers that drop the
+// path of their base URL. It rewrites the request's path to name the client's only
+// environment, and returns a problem if the client has none or several.
+func routeRootOFREP(r *http.Request) *problem {
+	who, environment := callerFromContext(r.Context()), "-" // preflight requests need no environment, and other callers are rejected later
+	if who.Kind == bus.KindClient {
+		if len(who.environments) != 1 || strings.Contains(who.environments[0], "*") {
+			return newProblem(http.StatusBadRequest, events.CodeInvalid, // not 404, which providers report as an unknown flag
+				"the base URL of a flag provider must include the environment, such as /flags/production, unless its client was created with a single --environment")
+		}
+		environment = who.environments[0]
+	}
+	u := *r.URL
+	u.Path, u.RawPath = "/flags/"+environment+u.Path, ""
+	r.URL = &u
+	return nil
 }
 
 // withEvaluationSlot reads the evaluation context, waits for a free slot and calls
@@ -197,6 +241,13 @@ func readFlagUser(w http.ResponseWriter, r *http.Request) (u flags.User, _ *flag
 
 func toFlagValue(a flags.Answer) flagValue {
 	e := flagValue{Key: a.Name, Reason: a.Reason, ErrorCode: a.Error, ErrorDetails: a.Problem()}
+	if len(a.Mistyped) > 0 {
+		var rules []string
+		for _, n := range a.Mistyped {
+			rules = append(rules, fmt.Sprint("rule ", n))
+		}
+		e.Metadata = &flagMetadata{"skipped targeting " + render.And(rules) + ", which cannot use the values in the context; see penstock flags eval"}
+	}
 	if a.Variant != nil {
 		e.Value, e.Variant = a.Variant.Value, a.Variant.Name
 	}
@@ -231,7 +282,7 @@ var exampleFlagValue = object{"key": "new-checkout", "value": true, "variant": "
 // OFREP.
 func ofrepOperation(schemas huma.Registry, id, route, summary, description string, responseType reflect.Type, example object) *huma.Operation {
 	op := newOpenAPIOperation(schemas, id, route, summary, description, http.StatusTooManyRequests)
-	for _, status := range []string{"404", "413", "415", "422", "503"} {
+	for _, status := range []string{"404", "413", "415", "422"} {
 		delete(op.Responses, status)
 	}
 	op.Parameters = []*huma.Param{{Name: "environment", In: "path", Required: true, Description: "Name of the environment.", Schema: &huma.Schema{Type: "string"}, Example: "production"}}

@@ -79,13 +79,15 @@ func (s *server) streamFlagChanges(w http.ResponseWriter, r *http.Request) {
 	h.Set("Content-Type", "text/event-stream")
 	h.Set("X-Accel-Buffering", "no") // otherwise nginx buffers events
 	out, known := &sseWriter{w, http.NewResponseController(w), nil}, r.Header.Get("Last-Event-ID")
+	opening := fmt.Sprintf("retry: %d\n\n", reconnectMs)
 	if known == "" && time.Since(set.Made) > maxEvaluationAge {
-		known = set.Tag
+		// Without an ID, a page that reconnects would count as up to date again.
+		known, opening = set.Tag, "id: "+set.Tag+"\n"+opening
 	}
 	poll, beat := time.NewTicker(flagPollInterval), time.NewTicker(s.heartbeatInterval)
 	defer poll.Stop()
 	defer beat.Stop()
-	for err := out.send(fmt.Sprintf("retry: %d\n\n", reconnectMs)); err == nil; {
+	for err := out.send(opening); err == nil; {
 		if set = currentFlags(); set == nil {
 			return
 		}

@@ -3,6 +3,7 @@ package api
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -56,6 +57,8 @@ func optionsWithFlags(t testing.TB, more ...string) Options {
 			return events.Principal{Kind: "client", Name: "web"}, true
 		case "t-staging":
 			return events.Principal{Kind: "client", Name: "staging", Environments: []string{"staging*"}}, true
+		case "t-production":
+			return events.Principal{Kind: "client", Name: "shop", Environments: []string{"production"}}, true
 		case "t-live":
 			return events.Principal{Kind: "client", Name: "live", Environments: []string{"li*"}}, true
 		}
@@ -86,6 +89,7 @@ func TestOFREP_Evaluate(t *testing.T) {
 		{"t-client", evaluateOne + "baner", `{}`, 404, `{"key":"baner","errorCode":"FLAG_NOT_FOUND","errorDetails":"flag baner not found"}`},
 		{"t-client", "POST /flags/prod/ofrep/v1/evaluate/flags/banner", `{}`, 404, `{"key":"banner","errorCode":"FLAG_NOT_FOUND","errorDetails":"environment \"prod\" not found"}`},
 		{"t-live", "POST /flags/live/ofrep/v1/evaluate/flags/banner", `{}`, 200, `{"key":"banner","value":true,"variant":"on","reason":"STATIC"}`}, // "live" is a former name of the environment
+		{"t-production", "POST /ofrep/v1/evaluate/flags/banner", `{}`, 200, `{"key":"banner","value":true,"variant":"on","reason":"STATIC"}`},
 		{"t-client", evaluateAll, `{"context":{}}`, 200, `{"flags":[{"key":"banner","value":true,"variant":"on","reason":"STATIC"},` +
 			`{"key":"new-checkout","errorCode":"TARGETING_KEY_MISSING","errorDetails":"a targetingKey is required: 50% of users get new-checkout"}]}`},
 	} {
@@ -110,7 +114,7 @@ func TestOFREP_RequiresClientToken(t *testing.T) {
 	if w.Header().Get("Access-Control-Allow-Origin") != "*" || !strings.Contains(w.Body.String(), "penstock auth client add") { // otherwise the page cannot read the error
 		t.Errorf("%v %s", w.Header(), w.Body)
 	}
-	if w := doRequest(t, h, "t-client", "POST /ofrep/v1/evaluate/flags", `{}`); w.Code != http.StatusNotFound || !strings.Contains(w.Body.String(), "the base URL") {
+	if w := doRequest(t, h, "t-client", "POST /ofrep/v1/evaluate/flags", `{}`); w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), "the base URL") {
 		t.Errorf("without an environment: %d %s", w.Code, w.Body)
 	}
 	for route, body := range protectedRoutes {
@@ -212,6 +216,72 @@ func TestOFREP_NotifiesPageOfChanges(t *testing.T) {
 	changed.Add(1)
 	if second := next(); !strings.Contains(second, `"type":"refetchEvaluation"`) || second == first {
 		t.Errorf("after a change: %s, before: %s", second, first)
+	}
+}
+
+func TestOFREP_StreamOpensWithAnID(t *testing.T) {
+	t.Parallel()
+	o := optionsWithFlags(t)
+	o.Tickets = fakeTickets{}
+	synctest.Test(t, func(t *testing.T) {
+		h, tag := New(o), o.Flags.In("production").Tag
+		time.Sleep(2 * maxEvaluationAge)
+		listen := func(lastID string) string {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodGet, "/flags/production/changes?ticket=t.web", nil)
+			r.Header.Set("Last-Event-ID", lastID)
+			h.ServeHTTP(w, r)
+			return w.Body.String()
+		}
+		if got := listen(""); !strings.HasPrefix(got, "id: "+tag+"\n") || strings.Contains(got, "refetchEvaluation") {
+			t.Errorf("a new stream: %q", got)
+		}
+		if got := listen("older"); !strings.Contains(got, "refetchEvaluation") {
+			t.Errorf("a page that missed a change: %q", got)
+		}
+	})
+}
+
+func TestOFREP_StoppedPartitionServesNoValue(t *testing.T) {
+	t.Parallel()
+	o := optionsWithFlags(t)
+	set, _ := parse.Files([]parse.File{{Name: "flags.yaml", Content: []byte(flagFile)}})
+	var stopped [events.Partitions]bool
+	o.Flags = flags.New(flags.Source{Definitions: set.Catalog, Changed: func() uint64 { return 0 }, Place: func(string) *env.Environment { return nil },
+		Stopped: func() [events.Partitions]bool { return stopped }})
+	h, user, tag := New(o), `{"context":{"targetingKey":"ana"}}`, o.Flags.In("production").Tag
+	stopped[events.Partition("env", "banner@live")] = true
+	wantProblem(t, doRequest(t, h, "t-client", evaluateOne+"banner", user), http.StatusServiceUnavailable, events.CodeStopped)
+	if got := doRequest(t, h, "t-client", evaluateAll, user).Body.String(); !strings.Contains(got, `{"key":"banner","errorCode":"GENERAL"`) || !strings.Contains(got, `{"key":"new-checkout","value":true`) {
+		t.Errorf("with one stopped partition: %s", got)
+	}
+	if o.Flags.In("production").Tag == tag {
+		t.Error("pages are not notified")
+	}
+	stopped[events.Partition("env", "new-checkout@live")] = true
+	wantProblem(t, doRequest(t, h, "t-client", evaluateAll, user), http.StatusServiceUnavailable, events.CodeStopped)
+}
+
+func TestOFREP_WarnsAboutMistypedContext(t *testing.T) {
+	t.Parallel()
+	h := New(optionsWithFlags(t, "---\n{apiVersion: penstock/v1, kind: Flag, metadata: {name: adults}, spec: {targeting: [{when: context.age >= 18, variant: on}]}}\n"))
+	for attributes, warns := range map[string]bool{`{"age":"20"}`: true, `{"age":17}`: false, `{}`: false} {
+		got := doRequest(t, h, "t-client", evaluateOne+"adults", `{"context":`+attributes+`}`).Body.String()
+		if strings.Contains(got, `"metadata":{"warning":"skipped targeting rule 1,`) != warns {
+			t.Errorf("%s: %s", attributes, got)
+		}
+	}
+}
+
+func TestOFREP_PreflightAllowsRequestedHeaders(t *testing.T) {
+	t.Parallel()
+	h := New(optionsWithFlags(t))
+	for _, path := range []string{"/flags/production/ofrep/v1/evaluate/flags", "/ofrep/v1/evaluate/flags"} {
+		w := doRequest(t, h, "", "OPTIONS "+path, "", "Origin", "https://shop.acme.example", "Access-Control-Request-Headers", "authorization,traceparent")
+		if w.Code != http.StatusNoContent || w.Header().Get("Access-Control-Allow-Headers") != "authorization,traceparent" {
+			t.Errorf("%s: %d %v", path, w.Code, w.Header())
+		}
 	}
 }
 

@@ -110,6 +110,7 @@ func (c *console) registerRoutes() {
 	c.page("GET /environments", environmentsPage)
 	c.page("GET /environments/{name}", environmentPage)
 	c.page("GET /flags", flagsPage)
+	c.page("GET /flags/{name}", flagsPage)
 	c.handleForm("POST /flags/{name}/off", "off", flagsPage, turnFlagOff)
 	c.handleForm("POST /flags/{name}/on", "on", flagsPage, turnFlagOn)
 	c.page("GET /workflows", workflowsPage)

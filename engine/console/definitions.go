@@ -2,9 +2,9 @@ package console
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"net/http"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -123,6 +123,7 @@ func (f *activeDefinitions) findUnservedTasks(info *events.ServerInfo, only ...s
 type activeDefinitions struct {
 	List []events.Definition
 	*workflows.Catalog
+	version    string // see events.Definitions.Version
 	documents  []parse.Document
 	queryCache sync.Map // see cachedQuery
 }
@@ -155,7 +156,7 @@ func (f *activeDefinitions) findDocument(kind, name string) *parse.Document {
 // maxCachedCatalogs is the maximum number of entries in a catalogCache.
 const maxCachedCatalogs = 16
 
-// catalogCache caches parsed definitions by user and catalog, so that a page load
+// catalogCache caches parsed definitions by user, so that a page load
 // does not parse every file again.
 type catalogCache struct {
 	sync.Mutex
@@ -163,18 +164,20 @@ type catalogCache struct {
 }
 
 func (v *userRequest) loadDefinitions() *activeDefinitions {
-	list := queryRequired[events.Definitions](v, events.VerbDefinitions, nil)
-	text, _ := json.Marshal(list) // cannot fail: list was decoded from JSON
-	key := fmt.Sprintf("%+v %s", v.user, text)
-	cache := &v.console.definitionCache
+	key, cache := fmt.Sprintf("%+v", v.user), &v.console.definitionCache
 	cache.Lock()
 	f := cache.entries[key]
 	cache.Unlock()
+	req := events.ListDefinitions{Unless: "none"}
 	if f != nil {
+		req.Unless = cmp.Or(f.version, req.Unless)
+	}
+	list := queryRequired[events.Definitions](v, events.VerbDefinitions, req)
+	if f != nil && (list.Version == req.Unless || list.Version == "" && reflect.DeepEqual(list.Definitions, f.List)) { // a service may report no version
 		return f
 	}
 	set, _ := parse.LookAt(v.fetchDocuments(list.Catalog)) // problems are shown on /definitions
-	f = &activeDefinitions{List: list.Definitions, Catalog: set.Catalog(), documents: set.Documents}
+	f = &activeDefinitions{List: list.Definitions, Catalog: set.Catalog(), documents: set.Documents, version: list.Version}
 	if v.pageErr != nil {
 		return f // do not cache an incomplete result
 	}

@@ -44,8 +44,9 @@ type environmentRule struct {
 }
 
 func environmentPage(v *userRequest) page {
-	defs, list := v.loadDefinitions(), queryRequired[events.Environments](v, events.VerbEnvironments, nil)
+	defs := v.loadDefinitions()
 	name := defs.Called(v.PathValue("name"))
+	list := queryRequired[events.Environments](v, events.VerbEnvironments, events.ListEnvironments{Environment: name})
 	i := slices.IndexFunc(list.Environments, func(e events.EnvironmentView) bool { return e.Name == name })
 	if i < 0 {
 		return v.abortPage(http.StatusNotFound, "environment %s not found", name)

@@ -1,16 +1,73 @@
 package console
 
 import (
+	"cmp"
 	"net/http"
+	"net/url"
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
 )
 
-// flagsPage lists every feature flag, with buttons to turn it off and on.
-func flagsPage(v *userRequest) page {
-	return page{Name: "flags", Title: "Feature flags", Tab: "/environments", Command: "penstock flags", Body: queryRequired[events.Flags](v, events.VerbFlags, nil)}
+// flagsPerPage is the maximum number of flags on the list page.
+const flagsPerPage = 50
+
+// flagsBody is the data for the list of flags and for the page of one flag.
+type flagsBody struct {
+	events.Flags
+	Single      bool   // the page shows one flag
+	Text        string // filter: part of a flag's name
+	Environment string // filter: part of an environment's name
+	Query       string // the page's query with a leading "?", which forms return to
+	NextPage    string
 }
+
+// flagsPage lists feature flags, with buttons to turn them off and on. On the page of
+// one flag, the path names it.
+func flagsPage(v *userRequest) page {
+	q, name := v.URL.Query(), v.PathValue("name")
+	b := flagsBody{Single: name != "", Text: strings.TrimSpace(q.Get("text")), Environment: strings.TrimSpace(q.Get("environment")), Query: flagsQuery(q)}
+	req := events.ListFlags{Flag: cmp.Or(name, containsPattern(b.Text)), Environment: containsPattern(b.Environment), Used: b.Environment == "", Limit: flagsPerPage}
+	p := page{Name: "flags", Title: "Feature flags", Tab: "/environments", Command: "penstock flags"}
+	if b.Single {
+		p.Title, p.Command = name, "penstock flags --flag "+name
+	} else {
+		req.Cursor = q.Get("cursor")
+	}
+	if b.Flags = queryRequired[events.Flags](v, events.VerbFlags, req); b.Next != "" {
+		q.Set("cursor", b.Next)
+		b.NextPage = "/flags" + flagsQuery(q)
+	}
+	if v.Method == http.MethodPost { // a switch was rejected
+		p.Address = flagPath(name)
+	}
+	p.Body = b
+	return p
+}
+
+// containsPattern returns the pattern for names that contain text, or "" for no text.
+func containsPattern(text string) string {
+	if text == "" {
+		return ""
+	}
+	return "*" + text + "*"
+}
+
+// flagsQuery returns the filters and the cursor of a query with a leading "?", or "".
+func flagsQuery(q url.Values) string {
+	kept := url.Values{}
+	for _, name := range []string{"text", "environment", "cursor"} {
+		if value := q.Get(name); value != "" {
+			kept.Set(name, value)
+		}
+	}
+	if len(kept) == 0 {
+		return ""
+	}
+	return "?" + kept.Encode()
+}
+
+func flagPath(name string) string { return "/flags/" + url.PathEscape(name) }
 
 func turnFlagOff(v *userRequest) (string, error) {
 	if strings.TrimSpace(v.PostFormValue("reason")) == "" {
@@ -23,5 +80,9 @@ func turnFlagOn(v *userRequest) (string, error) { return switchFlag(v, events.Ve
 
 func switchFlag(v *userRequest, verb string) (string, error) {
 	_, err := v.callService(verb, events.SwitchFlag{ID: commandID(v), Flag: v.PathValue("name"), Environment: v.PostFormValue("environment"), Reason: strings.TrimSpace(v.PostFormValue("reason"))})
-	return "/flags", err
+	filters, _ := url.ParseQuery(strings.TrimPrefix(v.PostFormValue("query"), "?")) // invalid filters are dropped
+	if v.PostFormValue("single") != "" {
+		return flagPath(v.PathValue("name")) + flagsQuery(filters), err
+	}
+	return "/flags" + flagsQuery(filters) + "#flag-" + url.PathEscape(v.PathValue("name")), err
 }

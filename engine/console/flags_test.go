@@ -25,7 +25,29 @@ func TestFlags_ListAndTurnOff(t *testing.T) {
 		t.Errorf("without a reason: %d, asked %s", w.Code, asked)
 	}
 	w := postForm(newTestConsole(f), "/flags/checkout/off", url.Values{"environment": {"staging"}, "reason": {"it is slow"}, "id": {"1"}})
-	if w.Code != 303 || w.Header().Get("Location") != "/flags" || !strings.Contains(asked, `"flag":"checkout","environment":"staging","reason":"it is slow"`) {
+	if w.Code != 303 || w.Header().Get("Location") != "/flags#flag-checkout" || !strings.Contains(asked, `"flag":"checkout","environment":"staging","reason":"it is slow"`) {
 		t.Errorf("%d to %s, asked %s", w.Code, w.Header().Get("Location"), asked)
+	}
+}
+
+func TestFlags_FilterPageAndSingleFlag(t *testing.T) {
+	t.Parallel()
+	asked := ""
+	h := newTestConsole(fakeService{events.VerbFlags: func(body []byte) any {
+		asked = string(body)
+		return events.Flags{Flags: []events.FlagView{{Name: "checkout"}}, Next: "checkout"}
+	}})
+	for path, want := range map[string]string{
+		"/flags":                          `{"used":true,"limit":50}`,
+		"/flags?text=check&cursor=banner": `{"flag":"*check*","used":true,"limit":50,"cursor":"banner"}`,
+		"/flags/checkout?environment=eu":  `{"flag":"checkout","environment":"*eu*","limit":50}`,
+	} {
+		if assertPageShows(t, httpGet(h, "marta's", path), `href="/flags/checkout"`, `href="/flags?cursor=checkout`); asked != want {
+			t.Errorf("%s requests %s, want %s", path, asked, want)
+		}
+	}
+	w := postForm(h, "/flags/checkout/on", url.Values{"environment": {"eu"}, "single": {"true"}, "query": {"?environment=eu"}})
+	if to := w.Header().Get("Location"); to != "/flags/checkout?environment=eu" {
+		t.Errorf("a switch returns to %q", to)
 	}
 }

@@ -179,11 +179,23 @@ func CanApprove(d Definitions, s *State, in record.Input, now int64) bool {
 
 // Concerns reports whether a run has entered an environment or is waiting to enter
 // it.
-func (s *State) Concerns(env string) bool {
-	_, has := s.Grants[env]
-	_, looks := s.Doors[env]
-	return has || looks || s.Open != nil && slices.Contains(s.Open.About(), env) ||
-		slices.ContainsFunc(s.Given, func(a *Approval) bool { return slices.Contains(a.Envs, env) }) ||
-		slices.ContainsFunc(s.Tasks, func(t *Task) bool { return t.Env == env }) ||
-		slices.ContainsFunc(s.Effects, func(e *Effect) bool { return e.Env == env })
+func (s *State) Concerns(env string) bool { return slices.Contains(s.ConcernedEnvironments(), env) }
+
+// ConcernedEnvironments returns the sorted environments for which Concerns is true.
+func (s *State) ConcernedEnvironments() []string {
+	names := append(sortedKeys(s.Grants), sortedKeys(s.Doors)...)
+	if s.Open != nil {
+		names = append(names, s.Open.About()...)
+	}
+	for _, a := range s.Given {
+		names = append(names, a.Envs...)
+	}
+	for _, t := range s.Tasks {
+		names = append(names, t.Env)
+	}
+	for _, e := range s.Effects {
+		names = append(names, e.Env)
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "" })
 }

@@ -219,3 +219,64 @@ func Ended(ctx context.Context, s Store, at map[int]uint64, before time.Time) (m
 	})
 	return found, err
 }
+
+// HistorySince returns the consecutive records of an aggregate from a time on, with at
+// least one earlier record if there is any. whole is false if records are missing.
+func HistorySince(ctx context.Context, log journal.Journal, s Store, agg, id string, from time.Time) (list []journal.Entry, whole bool, err error) {
+	subject := events.LogSubject(agg, id)
+	newer, err := log.History(ctx, subject)
+	if err != nil || len(newer) == 0 {
+		return nil, false, err
+	}
+	first, err := record.DecodeHead(newer[0].Data)
+	if err != nil {
+		return nil, false, err
+	}
+	vp, key, err := parseLogSubject(subject)
+	if err != nil {
+		return nil, false, err
+	}
+	const day = 24 * time.Hour
+	list = newer
+	for _, since := range []time.Time{from.Add(-day), from.Add(-30 * day), {}} {
+		if whole, err = coversPeriod(list, from); whole || err != nil {
+			return list, whole, err
+		}
+		if from.IsZero() && !since.IsZero() {
+			continue
+		}
+		older, _, err := readOlderRecords(ctx, s, vp, key, since, first)
+		if err != nil {
+			return nil, false, err
+		}
+		list = append(older, newer...)
+	}
+	whole, err = coversPeriod(list, from)
+	return list, whole, err
+}
+
+// coversPeriod reports whether records are consecutive, and start with the first one
+// or before from.
+func coversPeriod(list []journal.Entry, from time.Time) (bool, error) {
+	var previous int64
+	for i, e := range list {
+		h, err := record.DecodeHead(e.Data)
+		if err != nil || h.V != previous+1 && (i > 0 || !e.Time.Before(from)) {
+			return false, err
+		}
+		previous = h.V
+	}
+	return true, nil
+}
+
+// HasLosses reports whether records were ever lost, so that the audit log may have
+// records that the history of their aggregate does not.
+func HasLosses(ctx context.Context, s Store) (lost bool, err error) {
+	err = Scan(ctx, s, Query{Filters: []string{epochFilter}}, func(m *Message) error {
+		if lost = m.Loss != nil || m.Epoch != nil && len(m.Epoch.Lost) > 0; lost {
+			return ErrEnough
+		}
+		return nil
+	})
+	return lost, err
+}

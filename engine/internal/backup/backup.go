@@ -16,7 +16,7 @@
 // partition is therefore stopped, by a mark with the reason in its checkpoint, until an
 // operator starts a new epoch for it.
 //
-// A backup does not include the bucket of live engines, or the keys and secret
+// A backup does not include the streams in excludedStreams, or the keys and secret
 // credentials in the data directory.
 package backup
 
@@ -31,9 +31,12 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/penstock-cd/penstock/engine/internal/broker"
 	"github.com/penstock-cd/penstock/events"
@@ -85,6 +88,7 @@ var backupStreams = []struct {
 	{events.AccountEngine, events.StreamCkpt, false},
 	{events.AccountEngine, "KV_" + events.BucketDefs, false},
 	{events.AccountEngine, "KV_" + events.BucketAuth, false},
+	{events.AccountEngine, mirrorsStream, false}, // before the events, so that no cursor is ahead of them
 	{events.AccountExt, events.StreamIngress, false},
 	{events.AccountEngine, events.StreamLog, false},
 	{events.AccountEngine, events.StreamAudit, false},
@@ -93,6 +97,20 @@ var backupStreams = []struct {
 	{events.AccountWork, events.StreamOutput, false},
 	{events.AccountWork, "OBJ_" + events.BucketBlobs, false},
 }
+
+// excludedStreams gives the reason for each stream that is not in a backup. Every
+// stream must be listed either here or in backupStreams.
+var excludedStreams = map[string]string{
+	"KV_" + events.BucketLive:     "running engines, which register again",
+	"KV_" + events.BucketSecrets:  "secret inputs and the secrets of connections, which must be entered again",
+	"KV_" + events.BucketMeasures: "DORA metrics, which are computed again from the records",
+}
+
+// Excluded describes what a backup does not contain, one entry per stream.
+func Excluded() []string { return slices.Sorted(maps.Values(excludedStreams)) }
+
+// mirrorsStream is missing from the stores of early versions.
+const mirrorsStream = "KV_" + events.BucketMirrors
 
 const (
 	manifestName   = "manifest.json"
@@ -121,6 +139,9 @@ func Write(ctx context.Context, conns Conns, o Options, w io.Writer) (*Manifest,
 	}
 	for _, p := range backupStreams {
 		s, err := copyStream(ctx, conns[p.account], p.name, p.consumers, t)
+		if p.name == mirrorsStream && errors.Is(err, jetstream.ErrStreamNotFound) {
+			continue
+		}
 		if err != nil {
 			return nil, fmt.Errorf("backup: stream %s: %w", p.name, err)
 		}

@@ -34,6 +34,7 @@ type Member struct {
 type Health struct {
 	Stopped []Stopped `json:"stopped,omitempty"` // partitions that were stopped
 	Halted  int       `json:"halted,omitempty"`  // total number stopped; Stopped may be truncated
+	Running *Bits     `json:"running,omitempty"` // partitions that are loaded and not stopped; nil from earlier versions
 	Clock   string    `json:"clock,omitempty"`   // why the engine's timers are paused; empty if they are not
 	Differ  []Stopped `json:"differ,omitempty"`  // running partitions in which replaying a recorded decision gives a different result
 	Folders []string  `json:"folders,omitempty"` // definition folders whose local copies differ from the active definitions

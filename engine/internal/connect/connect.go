@@ -39,6 +39,9 @@ type Connection struct {
 	// value may be a reference of the form env:NAME or file:PATH, which the Secret
 	// method resolves on the server.
 	Secrets map[string]string `json:"-"`
+	// Lost lists the secrets that the connection had and that are now missing, because
+	// backups do not include their values.
+	Lost []string `json:"-"`
 }
 
 // Secrets of a connection.
@@ -100,7 +103,8 @@ type Sealed interface {
 }
 
 // Store holds the connections of an installation. Settings are stored with the
-// definitions and included in backups; secrets are not.
+// definitions and included in backups, as are references to secrets; the values of
+// secrets are not.
 type Store struct {
 	kv     jetstream.KeyValue
 	sealed Sealed
@@ -115,7 +119,13 @@ const keyPrefix = "connection."
 // Open loads the stored connections.
 func Open(ctx context.Context, kv jetstream.KeyValue, sealed Sealed) (*Store, error) {
 	s := &Store{kv: kv, sealed: sealed, all: map[string]Connection{}, changed: make(chan struct{})}
-	return s, Entries(ctx, kv, keyPrefix+"*", func(e jetstream.KeyValueEntry) error { return s.read(ctx, e) })
+	return s, Entries(ctx, kv, keyPrefix+"*", func(e jetstream.KeyValueEntry) error {
+		err := s.read(ctx, e)
+		if err == nil {
+			s.upgradeEntry(ctx, e)
+		}
+		return err
+	})
 }
 
 // Entries calls fn for each current entry of a bucket that matches keys.
@@ -174,16 +184,13 @@ func (s *Store) read(ctx context.Context, e jetstream.KeyValueEntry) error {
 		s.set(name, nil)
 		return nil
 	}
-	var c Connection
-	if err := json.Unmarshal(e.Value(), &c); err != nil {
-		return fmt.Errorf("connection %s: %w", name, err)
-	}
-	p, err := s.sealed.GetNamed(ctx, e.Key())
-	if err == nil && p != nil {
-		err = json.Unmarshal(p, &c.Secrets)
-	}
+	sealed, err := s.sealed.GetNamed(ctx, e.Key())
 	if err != nil {
 		return fmt.Errorf("connection %s: cannot read its secrets: %w", name, err)
+	}
+	c, err := decodeConnection(e.Value(), sealed)
+	if err != nil {
+		return fmt.Errorf("connection %s: %w", name, err)
 	}
 	s.set(name, &c)
 	return nil
@@ -271,7 +278,8 @@ func (s *Store) Put(ctx context.Context, c Connection) error {
 	if err != nil {
 		return err
 	}
-	p, err := json.Marshal(c)
+	c.Lost = slices.DeleteFunc(slices.Clone(c.Lost), func(name string) bool { return c.Secrets[name] != "" })
+	p, err := encodeConnection(c)
 	if err != nil {
 		return err
 	}

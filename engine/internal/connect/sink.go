@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -59,7 +60,7 @@ func (s *Sink) post(ctx context.Context, e *events.Event) error {
 		return &Busy{Err: fmt.Errorf("connection %s has an invalid URL: %w", s.Connection.Name, err)}
 	}
 	req.Header.Set("Content-Type", events.ContentType)
-	secret, err := s.Connection.Secret(SecretWebhook)
+	secret, err := s.signingSecret()
 	if err != nil {
 		return &Busy{Err: err}
 	}
@@ -75,6 +76,20 @@ func (s *Sink) post(ctx context.Context, e *events.Event) error {
 	defer res.Body.Close()
 	io.Copy(io.Discard, io.LimitReader(res.Body, 64<<10)) // drain so that the connection can be reused
 	return Judge(res, req.URL.Host)
+}
+
+// signingSecret returns the secret, or "" if the connection was created without one.
+// A secret that is lost or empty is an error, so that no event is sent unsigned.
+func (s *Sink) signingSecret() (string, error) {
+	c := &s.Connection
+	if slices.Contains(c.Lost, SecretWebhook) {
+		return "", errors.New(c.LostProblem())
+	}
+	secret, err := c.Secret(SecretWebhook)
+	if err == nil && secret == "" && c.Secrets[SecretWebhook] != "" {
+		return "", fmt.Errorf("connection %s: its signing secret is empty", c.Name)
+	}
+	return secret, err
 }
 
 // Judge converts an HTTP response to nil on success, a *Refused for a permanent
@@ -94,7 +109,7 @@ func Judge(res *http.Response, who string) error {
 
 // Check returns an error if the secret is unusable.
 func (s *Sink) Check() error {
-	secret, err := s.Connection.Secret(SecretWebhook)
+	secret, err := s.signingSecret()
 	if err != nil || secret == "" {
 		return err
 	}

@@ -106,6 +106,9 @@ func retryOnConflict[T any](ctx context.Context, s *Store, change func() (*T, er
 func (s *Store) applyOnce(ctx context.Context, c Change) (*events.Applied, error) {
 	now := s.active()
 	standing, before, by := now.docs, now.catalog(), applier{c.Person, c.Source, now.owner.Source}
+	if c.Person == nil {
+		by.owner = now.ownerFor(c.Source)
+	}
 	files := slices.Clone(c.Files)
 	for i := range files {
 		files[i].Source = c.Source

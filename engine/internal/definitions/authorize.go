@@ -59,7 +59,7 @@ func judgedAs(c *workflows.Catalog, d parse.Document) any {
 // the case if the source is watched and is allowed to apply the document.
 func (s *Store) keeps(d parse.Document) bool {
 	now := s.active()
-	b := applier{source: d.Origin.Source, owner: now.owner.Source}
+	b := applier{source: d.Origin.Source, owner: now.ownerFor(d.Origin.Source)}
 	return now.watched[b.source] && (b.unrestricted() || b.may(now.catalog(), workflows.DocumentOf(judgedAs(now.catalog(), d))))
 }
 

@@ -71,6 +71,7 @@ type activeState struct {
 	docs    []parse.Document // includes documents that this version cannot parse
 	owner   ownership
 	watched map[string]bool // watched sources, which own their documents
+	version string          // changes with the documents and the owner
 }
 
 func (n *activeState) catalog() *workflows.Catalog { return n.set.Catalog() }
@@ -82,6 +83,9 @@ func (s *Store) active() *activeState { return s.state.Load() }
 func (s *Store) set(change func(*activeState)) {
 	next := *s.active()
 	change(&next)
+	if next.set != s.active().set || next.owner.revision != s.active().owner.revision || next.version == "" {
+		next.version = rand.Text()
+	}
 	s.state.Store(&next)
 }
 
@@ -283,6 +287,10 @@ func (s *Store) replace(set *parse.Set, docs []parse.Document) (changed bool) {
 	}
 	return changed
 }
+
+// Version returns a value that changes whenever the active definitions, their origins
+// or the owner do. It differs between engines.
+func (s *Store) Version() string { return s.active().version }
 
 // Current returns the active definitions.
 func (s *Store) Current() *workflows.Catalog { return s.active().catalog() }

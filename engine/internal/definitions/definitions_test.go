@@ -30,7 +30,7 @@ func openStore(t *testing.T, kv jetstream.KeyValue) *definitions.Store {
 
 func setOwner(t *testing.T, s *definitions.Store, source string) {
 	t.Helper()
-	if _, err := s.SetOwner(t.Context(), source, func() bool { return true }); err != nil {
+	if _, err := s.SetOwner(t.Context(), source, nil, func() bool { return true }); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -298,7 +298,7 @@ func testConcurrentFirstStart(t *testing.T, key string) {
 	}
 	setOwner(t, openStore(t, kv), platform)
 	isNew := func() bool { return slow.Owner() == definitions.ByHand }
-	if before, err := slow.SetOwner(t.Context(), team, isNew); before != nil || err != nil || slow.Owner() != platform {
+	if before, err := slow.SetOwner(t.Context(), team, nil, isNew); before != nil || err != nil || slow.Owner() != platform {
 		t.Errorf("it took the installation from %v, %v; it belongs to %s", before, err, slow.Owner())
 	}
 }

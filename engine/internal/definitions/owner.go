@@ -24,8 +24,11 @@ const ownerKey = "owner"
 
 // ownership is the stored owner record.
 type ownership struct {
-	Source string  `json:"source,omitempty"`
-	Left   []entry `json:"left,omitempty"` // Roles documents that were deactivated when an owner was set
+	Source string `json:"source,omitempty"`
+	// Folders are the other folders that the installation was created with. They share
+	// the owner's access until a permission names them or the owner is set again.
+	Folders []string `json:"folders,omitempty"`
+	Left    []entry  `json:"left,omitempty"` // Roles documents that were deactivated when an owner was set
 
 	revision uint64 // bucket revision; 0 if nothing is stored
 }
@@ -34,18 +37,47 @@ type ownership struct {
 // installation has no owner.
 func (s *Store) Owner() string { return s.active().owner.Source }
 
-// SetOwner stores the installation's owner; "" means none. Other engines see it
+// CoOwners returns the folders that may apply any definition although they are not the
+// owner.
+func (s *Store) CoOwners() []string {
+	now := s.active()
+	return slices.DeleteFunc(slices.Clone(now.owner.Folders), func(folder string) bool { return !now.isCoOwner(folder) })
+}
+
+// OwnerFor returns the owner as it applies to a source: the source itself if it shares
+// the owner's access.
+func (s *Store) OwnerFor(source string) string { return s.active().ownerFor(source) }
+
+func (n *activeState) ownerFor(source string) string {
+	if n.isCoOwner(source) {
+		return source
+	}
+	return n.owner.Source
+}
+
+// isCoOwner reports whether a source shares the owner's access. Its own Roles cannot
+// end that, because they would then stop counting.
+func (n *activeState) isCoOwner(source string) bool {
+	if !slices.Contains(n.owner.Folders, source) {
+		return false
+	}
+	others := workflows.Catalog{Roles: slices.DeleteFunc(slices.Clone(n.catalog().Roles), func(r *workflows.Roles) bool { return r.Origin.Source == source })}
+	return len(others.SourceLines(source)) == 0
+}
+
+// SetOwner stores the installation's owner, and the folders that share its access.
+// "" means no owner. Other engines see it
 // when they refresh. The active definitions do not change. may is called after the
 // store has loaded the latest owner and definitions, because another engine may
 // have just set both. SetOwner returns the previous owner, or nil if may returns
 // false.
-func (s *Store) SetOwner(ctx context.Context, source string, may func() bool) (before *string, err error) {
+func (s *Store) SetOwner(ctx context.Context, source string, folders []string, may func() bool) (before *string, err error) {
 	return retryOnConflict(ctx, s, func() (*string, error) {
 		if !may() {
 			return nil, nil
 		}
 		was := s.active().owner
-		return &was.Source, s.putOwner(ctx, ownership{Source: source, Left: was.Left})
+		return &was.Source, s.putOwner(ctx, ownership{Source: source, Folders: folders, Left: was.Left})
 	})
 }
 
@@ -68,7 +100,7 @@ func (s *Store) putOwner(ctx context.Context, o ownership) error {
 
 // adoptOwner sets the owner in memory and reports whether it changed.
 func (s *Store) adoptOwner(o ownership) (changed bool) {
-	if changed = s.Owner() != o.Source; changed {
+	if changed = s.Owner() != o.Source || !slices.Equal(s.active().owner.Folders, o.Folders); changed {
 		s.announce(s.Current(), o.Source)
 	}
 	s.set(func(n *activeState) { n.owner = o })

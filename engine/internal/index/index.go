@@ -39,6 +39,9 @@ type Index struct {
 	last      map[int]uint64  // sequence of the last record by partition
 	watch     map[chan struct{}]bool
 	flagged   atomic.Uint64 // incremented for each flag record
+
+	flagEnvironments map[string][]string // by flag: the environments in which it has a state
+	environmentFlags map[string][]string // by environment: the flags that have a state in it
 }
 
 // environment is the state of an environment after its v-th record.
@@ -55,7 +58,8 @@ type Page struct {
 
 // New returns an empty index.
 func New() *Index {
-	return &Index{runs: newRuns(), envs: map[string]environment{}, marks: map[string]marks{}, authors: map[string]record.Identification{}, listeners: newListeners(), schedules: map[string]bool{}, last: map[int]uint64{}, watch: map[chan struct{}]bool{}}
+	return &Index{runs: newRuns(), envs: map[string]environment{}, marks: map[string]marks{}, authors: map[string]record.Identification{}, listeners: newListeners(), schedules: map[string]bool{}, last: map[int]uint64{}, watch: map[chan struct{}]bool{},
+		flagEnvironments: map[string][]string{}, environmentFlags: map[string][]string{}}
 }
 
 // Observe indexes the state of an aggregate after a record. It is a
@@ -72,8 +76,13 @@ func (x *Index) Observe(e partition.Entry) {
 		}
 	case record.Environment:
 		if s, ok := e.State.(*env.Environment); ok && e.V >= x.envs[e.ID].v {
+			_, known := x.envs[e.ID]
 			x.envs[e.ID] = environment{e.V, s}
-			if _, _, ok := workflows.CutFlagPlace(e.ID); ok {
+			if flag, in, ok := workflows.CutFlagPlace(e.ID); ok {
+				if !known {
+					x.flagEnvironments[flag] = append(x.flagEnvironments[flag], in)
+					x.environmentFlags[in] = append(x.environmentFlags[in], flag)
+				}
 				x.flagged.Add(1)
 			}
 		}
@@ -194,6 +203,22 @@ func (x *Index) Has(id string) bool {
 // takes no lock.
 func (x *Index) Flagged() uint64 { return x.flagged.Load() }
 
+// FlagEnvironments returns the original names of the environments in which a flag has
+// been released, locked or switched.
+func (x *Index) FlagEnvironments(flag string) []string {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return slices.Clone(x.flagEnvironments[flag])
+}
+
+// EnvironmentFlags returns the flags that have been released, locked or switched in an
+// environment, including flags that are no longer defined.
+func (x *Index) EnvironmentFlags(environment string) []string {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return slices.Clone(x.environmentFlags[environment])
+}
+
 // Environments returns the sorted original names of all environments that are
 // defined or were used.
 func (x *Index) Environments(cat *workflows.Catalog) []string {
@@ -255,9 +280,17 @@ func (x *Index) OldestWaiting() time.Time {
 func (x *Index) List(q events.ListRuns, may func(workflow string) bool) Page {
 	x.rlockSorted()
 	defer x.mu.RUnlock()
-	return x.runs.list(q, may, func(p phase) bool {
+	if q.Mine && x.runs.waiting == 0 { // every console page asks for these
+		return Page{}
+	}
+	return x.runs.list(x.runs.order, q, may, phaseFilter(q))
+}
+
+// phaseFilter returns a function that reports whether a request selects a phase.
+func phaseFilter(q events.ListRuns) func(phase) bool {
+	return func(p phase) bool {
 		return (q.Status == "" || p.status == q.Status || p.outcome == q.Status) && (!q.Mine || p.status == run.StatusWaiting)
-	})
+	}
 }
 
 // All iterates over the runs with the given status, newest first.
@@ -282,7 +315,7 @@ func (x *Index) All(status string) iter.Seq[Line] {
 func (x *Index) Reviews(q events.ListReviews) Page {
 	x.rlockSorted()
 	defer x.mu.RUnlock()
-	return x.runs.list(events.ListRuns{Limit: q.Limit, Cursor: q.Cursor}, func(string) bool { return true }, func(p phase) bool { return p.review != "" })
+	return x.runs.list(x.runs.order, events.ListRuns{Limit: q.Limit, Cursor: q.Cursor}, func(string) bool { return true }, func(p phase) bool { return p.review != "" })
 }
 
 // LateReviews returns the number of runs with an emergency override whose review

@@ -138,3 +138,46 @@ func TestChildrenAndSchedules(t *testing.T) {
 		t.Errorf("schedules %v", got)
 	}
 }
+
+func TestSearch_SkipsRunsKnownNotToMatch(t *testing.T) {
+	x := index.New()
+	search := func(needle, want string) {
+		t.Helper()
+		var got []string
+		for q := (events.ListRuns{Limit: 1}); ; {
+			page := x.Search(q, allowAll, needle)
+			for _, line := range page.Lines {
+				got = append(got, line.ID)
+			}
+			if q.Cursor = page.Next; q.Cursor == "" {
+				break
+			}
+		}
+		if fmt.Sprint(got) != want {
+			t.Errorf("%q: got %v, want %v", needle, got, want)
+		}
+	}
+	setText := func(id, text string) {
+		line, _ := x.Run(id)
+		x.SetText(line, text)
+	}
+	for i := 1; i <= 3; i++ {
+		observeRun(x, fmt.Sprint("run", i), "w", "running", int64(i), 1)
+	}
+	search("zzz", "[run3 run2 run1]") // no text is known yet
+	setText("run1", "shop 9b2f")
+	setText("run2", "cart 9b2f")
+	setText("run3", "shop 77aa")
+	search("zzz", "[]")
+	search("shop", "[run3 run1]")
+	search("t 9b2f", "[run2]")
+	search("zz", "[run3 run2 run1]") // too short for the index
+
+	outdated, _ := x.Run("run1")
+	observeRun(x, "run1", "w", "done", 1, 2)
+	x.SetText(outdated, "shop 9b2f")
+	search("zzz", "[run1]")
+	setText("run1", "cart zzz")
+	search("zzz", "[run1]")
+	search("shop", "[run3]")
+}

@@ -59,6 +59,7 @@ type runs struct {
 	workflows   interner[string]
 	phases      interner[phase]
 	children    map[compact.ID]uint32 // row+1 of the newest child, by parent
+	text        *textIndex            // nil until the first search, and if there are too many runs
 }
 
 // rowsPerChunk is low so that a small installation uses little memory.
@@ -104,6 +105,7 @@ func (x *runs) observe(e partition.Entry) bool {
 	x.count(r, -1)
 	r.records, r.phase = uint32(e.V), uint16(x.phases.number(phase{e.Summary.Status, e.Summary.Outcome, e.Summary.Untold, e.Summary.Review}))
 	x.count(r, 1)
+	x.markChanged(i)
 	return true
 }
 
@@ -238,42 +240,46 @@ func (x *runs) resolve(prefix string) (id string, fits int) {
 	return id, fits
 }
 
-// list returns a page of the runs whose phase is wanted. x.order must be sorted.
-func (x *runs) list(q events.ListRuns, may func(workflow string) bool, wanted func(phase) bool) Page {
+// list returns a page of the runs in rows whose phase is wanted. rows must be sorted
+// like x.order.
+func (x *runs) list(rows []uint32, q events.ListRuns, may func(workflow string) bool, wanted func(phase) bool) Page {
 	limit := min(cmp.Or(max(q.Limit, 0), 50), 1000)
 	var page Page
-	allowed := make([]bool, len(x.workflows.values))
-	for i, name := range x.workflows.values {
-		allowed[i] = (q.Workflow == "" || q.Workflow == name) && may(name)
-	}
-	for i := x.cursorPosition(q.Cursor) - 1; i >= 0; i-- {
-		r := x.row(x.order[i])
+	const allowed, denied = 1, 2
+	access := make([]byte, len(x.workflows.values)) // filled in on demand, because may is slow
+	for i := x.cursorPosition(rows, q.Cursor) - 1; i >= 0; i-- {
+		r := x.row(rows[i])
 		if !q.Since.IsZero() && r.at() < q.Since.UnixMilli() {
 			break
 		}
-		if !allowed[r.workflow] || !wanted(x.phases.values[r.phase]) {
+		if access[r.workflow] == denied || !wanted(x.phases.values[r.phase]) {
 			continue
 		}
+		if name := x.workflows.values[r.workflow]; access[r.workflow] != allowed && (q.Workflow != "" && q.Workflow != name || !may(name)) {
+			access[r.workflow] = denied
+			continue
+		}
+		access[r.workflow] = allowed
 		if len(page.Lines) == limit {
 			page.Next = page.Lines[limit-1].ID
 			break
 		}
-		page.Lines = append(page.Lines, x.line(x.order[i]))
+		page.Lines = append(page.Lines, x.line(rows[i]))
 	}
 	return page
 }
 
-// cursorPosition returns the exclusive upper bound in x.order of the page after
+// cursorPosition returns the exclusive upper bound in rows of the page after
 // cursor.
-func (x *runs) cursorPosition(cursor string) int {
+func (x *runs) cursorPosition(rows []uint32, cursor string) int {
 	if cursor == "" {
-		return len(x.order)
+		return len(rows)
 	}
 	row, ok := x.find(cursor)
 	if !ok {
 		return 0
 	}
-	i, _ := slices.BinarySearchFunc(x.order, row, x.compare)
+	i, _ := slices.BinarySearchFunc(rows, row, x.compare)
 	return i
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/penstock-cd/penstock/engine/internal/definitions"
+	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/parse"
@@ -190,8 +191,17 @@ func (s *Service) Emit(typ string, h events.Happening) {
 
 // listDefinitions returns the definitions that the principal may read, and all
 // environments.
-func (s *Service) listDefinitions(_ context.Context, who Principal, _ emptyRequest) (*events.Definitions, error) {
+func (s *Service) listDefinitions(_ context.Context, who Principal, req events.ListDefinitions) (*events.Definitions, error) {
+	version := ""
+	if req.Unless != "" { // determined before the list, so that it is never newer
+		version = s.o.Definitions.Version()
+		version = record.Derive(version, strings.Join(s.principalRoles(who, s.o.Definitions.Current()), "\n"))
+		if version == req.Unless {
+			return &events.Definitions{Catalog: s.o.Definitions.Current().Digest, Definitions: []events.Definition{}, Version: version}, nil
+		}
+	}
 	list, r := s.o.Definitions.List(), s.readAccess(who)
+	list.Version = version
 	if s.o.Definitions.Owner() != "" {
 		list.Definitions = slices.DeleteFunc(list.Definitions, func(d events.Definition) bool {
 			return d.Kind != workflows.KindEnvironment && !r.Document(d.Kind, d.Name)

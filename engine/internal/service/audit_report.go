@@ -31,6 +31,11 @@ func (s *Service) reportChanges(ctx context.Context, who Principal, req events.R
 	}
 	r := &reportBuilder{s: s, req: req, mayRead: s.runReadFilter(who), maxBytes: int(min(2<<20, s.o.Broker.Engine.MaxPayload()/2)), deadline: time.Now().Add(cmp.Or(clampLongPoll(req.Wait), pageTimeBudget)),
 		openRuns: s.reportOpenRuns.take(req.After), fullRuns: map[string]*changes.Run{}, reportedCount: map[string]int{}, out: events.Report{Changes: []events.Change{}}}
+	if req.Environment != "" && (req.After == 0 || req.After >= environmentCursor) {
+		if done, err := r.buildEnvironmentPage(ctx); done || err != nil {
+			return &r.out, err
+		}
+	}
 	out, err := r.buildPage(ctx)
 	if err == nil && out.Next > 0 {
 		s.reportOpenRuns.put(out.Next, r.openRuns)
@@ -100,8 +105,12 @@ func (r *reportBuilder) buildPage(ctx context.Context) (*events.Report, error) {
 			err = r.addRunChanges(ctx, run, later)
 		}
 	}
-	slices.SortFunc(r.out.Changes, func(a, b events.Change) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.ID, b.ID)) })
+	r.sortChanges()
 	return &r.out, err
+}
+
+func (r *reportBuilder) sortChanges() {
+	slices.SortFunc(r.out.Changes, func(a, b events.Change) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.ID, b.ID)) })
 }
 
 // readLogTail reads the records that are not in the audit log yet.
@@ -176,37 +185,42 @@ func (r *reportBuilder) addRunChanges(ctx context.Context, run *changes.Run, lat
 			r.openRuns[run.ID] = run
 		}
 	}
+	for i := r.reportedCount[run.ID]; i < len(run.Changes) && run.Changes[i].Seq <= r.lastSeq; i++ {
+		if r.reportedCount[run.ID] = i + 1; run.Changes[i].Seq < r.firstSeq {
+			continue
+		}
+		if err := r.addChange(ctx, run, i); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addChange adds the i-th change of a run, all of whose records were read.
+func (r *reportBuilder) addChange(ctx context.Context, run *changes.Run, i int) (err error) {
 	var parents []*changes.Run
 	for up := run; up.Parent != ""; parents = append([]*changes.Run{up}, parents...) {
 		if up, err = r.loadParent(ctx, up); err != nil {
 			return err
 		}
 	}
-	for i := r.reportedCount[run.ID]; i < len(run.Changes) && run.Changes[i].Seq <= r.lastSeq; i++ {
-		if r.reportedCount[run.ID] = i + 1; run.Changes[i].Seq < r.firstSeq {
-			continue
-		}
-		c := run.View(i, parents, r.s.o.Definitions)
-		if c.Commit == "" && c.Artifact != "" { // another run built the artifact, so look up its commit in the environment
-			if e := r.s.o.Index.Environment(c.Environment); e != nil {
-				source := e.SourceOf(c.Artifact)
-				c.Repository, c.Commit = source.Repository, source.Commit
-			}
-		}
-		if c.Glass != nil { // the review happens after the run has finished
-			place := c.Environment
-			if c.Flag != "" {
-				place = workflows.FlagPlace(c.Flag, place)
-			}
-			if st, _, _, err := r.s.loadRun(ctx, run.ID); err == nil {
-				c.Glass = st.GlassOf(place, c.At.UnixMilli())
-			}
-		}
-		if err := r.addIfMatching(c); err != nil {
-			return err
+	c := run.View(i, parents, r.s.o.Definitions)
+	if c.Commit == "" && c.Artifact != "" { // another run built the artifact, so look up its commit in the environment
+		if e := r.s.o.Index.Environment(c.Environment); e != nil {
+			source := e.SourceOf(c.Artifact)
+			c.Repository, c.Commit = source.Repository, source.Commit
 		}
 	}
-	return nil
+	if c.Glass != nil { // the review happens after the run has finished
+		place := c.Environment
+		if c.Flag != "" {
+			place = workflows.FlagPlace(c.Flag, place)
+		}
+		if st, _, _, err := r.s.loadRun(ctx, run.ID); err == nil {
+			c.Glass = st.GlassOf(place, c.At.UnixMilli())
+		}
+	}
+	return r.addIfMatching(c)
 }
 
 // loadParent returns the run that started run.

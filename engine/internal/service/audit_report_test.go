@@ -217,6 +217,14 @@ func TestAuditReport_DescribesEveryChange(t *testing.T) {
 	if i := slices.IndexFunc(outside, func(c events.Change) bool { return c.ID == v1+"/2" }); i < 0 || outside[i].Environment != "" || outside[i].Kind != events.ChangeTask || outside[i].Work[0].State != "tidy" {
 		t.Errorf("the task that names no environment is not there: %+v", outside)
 	}
+	// The report of one environment reads other records than the full report.
+	inside := slices.DeleteFunc(slices.Clone(outside), func(c events.Change) bool { return c.Environment != "place" })
+	for i, c := range inside {
+		later := slices.DeleteFunc(slices.Clone(inside), func(o events.Change) bool { return o.At.Before(c.At) })
+		if diff := cmp.Diff(later, a.readFullReport(events.ReadReport{Environment: "place", From: c.At, Wait: 1})); diff != "" {
+			t.Errorf("from change %d on (-full +environment):\n%s", i, diff)
+		}
+	}
 	if got := a.readFullReport(events.ReadReport{Environment: "place", To: before}); len(got) != 0 {
 		t.Errorf("before the period there were %+v", got)
 	}

@@ -315,8 +315,13 @@ func (s *Service) connectionView(ctx context.Context, c connect.Connection) even
 	}
 	v := events.ConnectionView{Name: c.Name, Kind: c.Kind, URL: c.URL, Address: address, Repositories: c.Repositories, NoComments: c.NoComments, By: c.By, At: c.At,
 		Secrets: slices.Sorted(maps.Keys(c.Secrets))}
-	if len(c.Secrets) == 0 && c.Kind != connect.CDEvents { // secrets are not included in backups
-		v.Problems = append(v.Problems, events.ConnectionProblem{What: "receive", Reason: "its secrets are missing, for example after a restore from a backup; connect it again"})
+	lost := c.LostProblem()
+	if lost != "" {
+		what := "show"
+		if c.Kind != connect.CDEvents && !slices.Equal(c.Lost, []string{connect.SecretToken}) {
+			what = "receive"
+		}
+		v.Problems = append(v.Problems, events.ConnectionProblem{What: what, Reason: lost})
 	}
 	received, _ := connect.NewMemory(s.o.Mirrors, webhook.Received(c.Name)).Status(ctx)
 	v.ReceivedAt = received.Since
@@ -325,7 +330,7 @@ func (s *Service) connectionView(ctx context.Context, c connect.Connection) even
 		if err != nil {
 			status.Error = "cannot read its status: " + err.Error()
 		}
-		if status.Error != "" && (of.what != "receive" || status.Since.After(received.Since)) {
+		if status.Error != "" && status.Error != lost && (of.what != "receive" || status.Since.After(received.Since)) {
 			v.Problems = append(v.Problems, events.ConnectionProblem{What: of.what, Reason: status.Error, Since: status.Since})
 		}
 	}

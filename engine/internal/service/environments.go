@@ -19,11 +19,12 @@ import (
 // runs. The list must also work during an outage, when some runs are unreadable.
 const environmentListTimeout = 2 * time.Second
 
-func (s *Service) listEnvironments(ctx context.Context, who Principal, _ emptyRequest) (*events.Environments, error) {
+func (s *Service) listEnvironments(ctx context.Context, who Principal, req events.ListEnvironments) (*events.Environments, error) {
 	reads := s.runReadFilter(who)
+	names, next := s.selectEnvironments(req)
 	ctx, cancel := context.WithTimeout(ctx, environmentListTimeout)
 	defer cancel()
-	list, err := parallelMap(s.o.Index.Environments(s.o.Definitions.Current()), func(name string) (events.EnvironmentView, error) {
+	list, err := parallelMap(names, func(name string) (events.EnvironmentView, error) {
 		v := s.describeEnvironment(name)
 		for _, do := range []string{workflows.ActEnvHold, workflows.ActEnvFree} {
 			if s.hasPermission(who, do, workflows.EnvironmentOf(name)) {
@@ -37,9 +38,25 @@ func (s *Service) listEnvironments(ctx context.Context, who Principal, _ emptyRe
 	if err != nil {
 		return nil, err
 	}
-	out := events.Environments{Environments: list}
-	slices.SortFunc(out.Environments, func(a, b events.EnvironmentView) int { return strings.Compare(a.Name, b.Name) })
-	return &out, nil
+	return &events.Environments{Environments: list, Next: next}, nil
+}
+
+// selectEnvironments returns the original names of a page of environments, sorted by
+// their current names, and the cursor of the next page.
+func (s *Service) selectEnvironments(req events.ListEnvironments) (names []string, next string) {
+	cat := s.o.Definitions.Current()
+	switch name := req.Environment; {
+	case !isExactName(name):
+		names = slices.DeleteFunc(s.o.Index.Environments(cat), func(known string) bool { return name != "" && !workflows.Match(name, cat.Called(known)) })
+	case !strings.Contains(name, "@") && (cat.Environments[name] != nil || s.o.Index.Environment(name) != nil):
+		names = []string{name}
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return cat.Called(name) <= req.Cursor })
+	slices.SortFunc(names, func(a, b string) int { return strings.Compare(cat.Called(a), cat.Called(b)) })
+	if req.Limit > 0 && len(names) > req.Limit {
+		return names[:req.Limit], cat.Called(names[req.Limit-1])
+	}
+	return names, ""
 }
 
 // describeEnvironment returns the current view of an environment.

@@ -5,8 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
-	"slices"
 
 	"github.com/penstock-cd/penstock/engine/internal/index/flags"
 	"github.com/penstock-cd/penstock/engine/record"
@@ -15,35 +13,11 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-// handleListFlags returns every flag with its state in each environment.
-func (s *Service) handleListFlags(ctx context.Context, who Principal, _ emptyRequest) (*events.Flags, error) {
-	return &events.Flags{Flags: s.listFlags(ctx, who)}, nil
-}
-
-func (s *Service) listFlags(ctx context.Context, who Principal) []events.FlagView {
-	cat, out := s.o.Definitions.Current(), []events.FlagView{}
-	for _, name := range slices.Sorted(maps.Keys(cat.Flags)) {
-		def := cat.Flags[name]
-		v := events.FlagView{Name: name, Description: def.Metadata.Description, Released: def.Spec.On(), Default: def.Spec.Off(), Environments: []events.FlagPlaceView{}}
-		for _, rule := range def.Spec.Targeting {
-			v.Targeting = append(v.Targeting, rule.Variant+" where "+rule.When.Source)
-		}
-		for _, in := range slices.Sorted(maps.Keys(cat.Environments)) {
-			if cat.Called(in) == in {
-				v.Environments = append(v.Environments, s.flagEnvironmentView(who, cat, name, in))
-			}
-		}
-		v.Debt = s.staleFlagReason(ctx, cat, def, v.Environments)
-		out = append(out, v)
-	}
-	return out
-}
-
 // flagEnvironmentView returns the view of a flag in one environment.
 func (s *Service) flagEnvironmentView(who Principal, cat *workflows.Catalog, flag, environment string) events.FlagPlaceView {
 	place := cat.Known(workflows.FlagPlace(flag, environment))
-	at := flags.Place(cat, s.o.Index.Environment, flag, environment)
-	v := events.FlagPlaceView{Environment: environment, Share: at.Share, Run: at.Run}
+	at := s.o.Flags.State(cat, flag, environment)
+	v := events.FlagPlaceView{Environment: environment, Share: at.Share, Run: at.Run, Unavailable: s.o.Flags.Unavailable(cat, flag, environment)}
 	if at.Run != "" {
 		v.Since = optionalTimeFromMillis(at.At)
 	}
@@ -76,9 +50,25 @@ func switchFlagHandler(kind string) func(*Service, context.Context, Principal, e
 		if err := s.checkScopedPermission(who, kind, place); err != nil {
 			return a, err
 		}
-		return s.sendCommand(ctx, who, record.Environment, place, record.Input{ID: who.Name + ":" + req.ID, Kind: kind,
-			Hold: &events.HoldEnvironment{ID: req.ID, Environment: place, Reason: req.Reason}}), nil
+		in := record.Input{ID: who.Name + ":" + req.ID, Kind: kind, Hold: &events.HoldEnvironment{ID: req.ID, Environment: place, Reason: req.Reason}}
+		if a = s.sendCommand(ctx, who, record.Environment, place, in); a.Code == events.CodeStopped && kind == record.InFlagOff {
+			return s.queueFlagOff(ctx, who, place, in)
+		}
+		return a, nil
 	}
+}
+
+// queueFlagOff turns off a flag whose partition is stopped. The command is recorded
+// when the partition resumes.
+func (s *Service) queueFlagOff(ctx context.Context, who Principal, place string, in record.Input) (a events.Answer, err error) {
+	if err := s.requirePermission(who, workflows.ActEnvHold, workflows.EnvironmentOf(place)); err != nil {
+		return a, err
+	}
+	s.setSender(&in, who)
+	if err := s.o.Flags.Queue().Add(ctx, place, in, s.Now()); err != nil {
+		return a, s.wrapStoreFull("the flag was not turned off", err)
+	}
+	return events.Answer{Status: events.StatusApplied}, nil
 }
 
 // checkFlagAndEnvironment returns an error if the flag or the environment is not
@@ -95,9 +85,12 @@ func (s *Service) checkFlagAndEnvironment(flag, environment string) error {
 }
 
 // evalFlag returns the variant of a flag that a user gets, and why.
-func (s *Service) evalFlag(ctx context.Context, _ Principal, req events.EvalFlag) (*events.FlagEvaluation, error) {
+func (s *Service) evalFlag(ctx context.Context, who Principal, req events.EvalFlag) (*events.FlagEvaluation, error) {
 	if err := s.checkFlagAndEnvironment(req.Flag, req.Environment); err != nil {
 		return nil, err
+	}
+	if !s.flagReadFilter(who)(req.Flag) { // the explanation quotes the flag's rules
+		return nil, s.readDeniedError(who, workflows.KindFlag, req.Flag, "the rules of flag "+req.Flag)
 	}
 	user := flags.User{Context: map[string]any{}, Now: s.Now()}
 	if req.Context != nil {
@@ -135,7 +128,7 @@ func explainVariant(a flags.Answer) string {
 // matching rule was reached. Nothing else tells the user about a misspelled name in
 // a rule.
 func describeRuleErrors(ctx context.Context, a flags.Answer, user flags.User) (text string) {
-	if a.Off != nil {
+	if a.Off != nil || a.Unavailable {
 		return ""
 	}
 	for i, rule := range a.Rules {

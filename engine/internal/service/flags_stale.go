@@ -17,9 +17,10 @@ import (
 const staleFlagAge = 30 * 24 * time.Hour
 
 // staleFlagReason returns why a flag is no longer useful, or "" if it still is.
-func (s *Service) staleFlagReason(ctx context.Context, cat *workflows.Catalog, def *workflows.Flag, places []events.FlagPlaceView) string {
+// used is its state in the environments that use it.
+func (s *Service) staleFlagReason(ctx context.Context, names *flagNames, def *workflows.Flag, used []events.FlagPlaceView) string {
 	old := s.Now().Add(-staleFlagAge)
-	variant, since := uniformVariant(cat, def, places)
+	variant, since := uniformVariant(names.catalog, def, names.withUnusedSamples(used))
 	if variant == "" || since.After(old) {
 		return ""
 	}
@@ -103,9 +104,10 @@ func (s *Service) staleFlagNames(ctx context.Context) []string {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), environmentListTimeout) // concurrent requests share this result, so one caller must not cancel it
 		defer cancel()
 		d.catalog, d.computedAt, d.names = catalog, time.Now(), nil
-		for _, f := range s.listFlags(ctx, Principal{}) {
-			if f.Debt != "" {
-				d.names = append(d.names, f.Name)
+		names := s.currentFlagNames()
+		for _, name := range names.flags {
+			if s.staleFlagReason(ctx, names, names.catalog.Flags[name], s.usedFlagEnvironments(Principal{}, names.catalog, name)) != "" {
+				d.names = append(d.names, name)
 			}
 		}
 	}

@@ -106,3 +106,78 @@ func TestNotFound_SuggestsSimilarName(t *testing.T) {
 		t.Errorf("an environment that there is not: %+v", a)
 	}
 }
+
+func TestLists_FilterAndPage(t *testing.T) {
+	t.Parallel()
+	s := startTestEngine(t, t.TempDir())
+	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "banner.yaml", Content: bannerFlagYAML +
+		"---\n{apiVersion: penstock/v1, kind: Flag, metadata: {name: menu}, spec: {}}\n---\n{apiVersion: penstock/v1, kind: Flag, metadata: {name: search}, spec: {}}\n"}}}, nil)
+	s.asAdmin(events.VerbFlagOff, events.SwitchFlag{ID: "1", Flag: "menu", Environment: "staging"}, nil)
+	for req, want := range map[events.ListFlags]string{
+		{Used: true}:                           "banner shop menu staging search",
+		{Used: true, Environment: "st*"}:       "banner menu staging search",
+		{Flag: "menu"}:                         "menu shop staging",
+		{Flag: "*e*r*", Environment: "place"}:  "banner shop search shop",
+		{Used: true, Limit: 2}:                 "banner shop menu staging next=menu",
+		{Used: true, Cursor: "menu", Limit: 2}: "search",
+	} {
+		var list events.Flags
+		var got []string
+		s.asAdmin(events.VerbFlags, req, &list)
+		for _, f := range list.Flags {
+			got = append(got, f.Name)
+			for _, p := range f.Environments {
+				got = append(got, p.Environment)
+			}
+		}
+		if text := strings.TrimSuffix(strings.Join(got, " ")+" next="+list.Next, " next="); text != want {
+			t.Errorf("%+v: got %q, want %q", req, text, want)
+		}
+	}
+	for req, want := range map[events.ListEnvironments]string{{Environment: "place"}: "shop", {Environment: "st*"}: "staging", {Environment: "menu@staging"}: "", {Limit: 1}: "shop next=shop", {Cursor: "shop"}: "staging"} {
+		var list events.Environments
+		var got []string
+		s.asAdmin(events.VerbEnvironments, req, &list)
+		for _, e := range list.Environments {
+			got = append(got, e.Name)
+		}
+		if text := strings.TrimSuffix(strings.Join(got, " ")+" next="+list.Next, " next="); text != want {
+			t.Errorf("%+v: got %q, want %q", req, text, want)
+		}
+	}
+}
+
+func TestFlags_RulesRequireReadingTheDefinition(t *testing.T) {
+	t.Parallel()
+	s := startTestEngine(t, t.TempDir())
+	text := strings.Replace(bannerFlagYAML, "{shares: {shop: 100}}", `{targeting: [{when: context.customer == "northwind", variant: on}]}`, 1)
+	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "banner.yaml", Content: text}}}, nil)
+	s.asAdmin(events.VerbOwner, events.NameOwner{Source: "apply"}, nil)
+	for who, reads := range map[string]bool{"ana": false, "ben": true} {
+		nc := s.connect(s.addPrincipal("user", who, ""))
+		list := string(s.request(nc, events.UserSubject(who, events.VerbFlags), events.ListFlags{}).Result)
+		if !strings.Contains(list, "banner") || strings.Contains(list, "northwind") != reads || strings.Contains(list, "what is new") != reads {
+			t.Errorf("%s gets %s", who, list)
+		}
+		if a := s.request(nc, events.UserSubject(who, events.VerbFlagEval), events.EvalFlag{Flag: "banner", Environment: "shop"}); (a.Code != events.CodeDenied) != reads {
+			t.Errorf("%s evaluates: %+v", who, a)
+		}
+	}
+}
+
+func TestListDefinitions_UnlessUnchanged(t *testing.T) {
+	t.Parallel()
+	s := startTestEngine(t, t.TempDir())
+	list := func(unless string) (out events.Definitions) {
+		s.asAdmin(events.VerbDefinitions, events.ListDefinitions{Unless: unless}, &out)
+		return out
+	}
+	first := list("none")
+	if again := list(first.Version); again.Version != first.Version || len(again.Definitions) > 0 {
+		t.Errorf("unchanged: %+v", again)
+	}
+	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "banner.yaml", Content: bannerFlagYAML}}}, nil)
+	if changed := list(first.Version); changed.Version == first.Version || len(changed.Definitions) == 0 {
+		t.Errorf("after a change: %+v", changed)
+	}
+}

@@ -248,6 +248,7 @@ var Operations = []Operation{
 	{Verb: events.VerbDefinitions, contract: handledBy((*Service).listDefinitions), Reads: true, HTTP: []Route{
 		{ID: "list-definitions", Path: "GET /v1/definitions", Summary: "List definitions",
 			About:    "Lists the active definitions with their digests.",
+			Fields:   "-",
 			Answered: object{"catalog": exampleDigest, "definitions": []any{exampleApplied}}},
 	}},
 	{Verb: events.VerbTexts, contract: handledBy((*Service).readDefinitionSources), Reads: true},
@@ -287,7 +288,8 @@ var Operations = []Operation{
 
 	{Verb: events.VerbEnvironments, contract: handledBy((*Service).listEnvironments), Reads: true, HTTP: []Route{
 		{ID: "list-environments", Path: "GET /v1/environments", Summary: "List environments",
-			About:    "Lists the environments: what is deployed in each and by whom, who has the lock and who is waiting for it, when it is open, and what the caller may do there.",
+			About:    "Lists the environments: what is deployed in each and by whom, who has the lock and who is waiting for it, when it is open, and what the caller may do there. With limit, pass the value of next as cursor to get the next page.",
+			Fields:   "environment limit cursor",
 			Answered: object{"environments": []any{object{"name": "production", "artifact": exampleDigest, "run": exampleID}}}},
 	}},
 	{Verb: events.VerbEnvHistory, contract: handledBy((*Service).listDeployments), Reads: true, HTTP: []Route{
@@ -377,9 +379,10 @@ var Operations = []Operation{
 			Sent:  object{"reason": "checked manually, the old release is running"}},
 	}},
 
-	{Verb: events.VerbFlags, contract: handledBy((*Service).handleListFlags), Reads: true, HTTP: []Route{
+	{Verb: events.VerbFlags, contract: handledBy((*Service).listFlags), Reads: true, HTTP: []Route{
 		{ID: "list-flags", Path: "GET /v1/flags", Summary: "List feature flags",
-			About: "Lists the feature flags with their rollout in each environment, when and by which run it was set, and who switched the flag off.",
+			About:  "Lists the feature flags with their rollout in each environment, when and by which run it was set, and who switched the flag off. In a large installation, filter the list or set limit, and pass the value of next as cursor to get the next page.",
+			Fields: "flag environment used limit cursor",
 			Answered: object{"flags": []any{object{"name": "new-checkout", "description": "Single-page checkout", "released": "on", "default": "off",
 				"environments": []any{object{"environment": "production", "share": 25, "since": "2026-11-23T15:15:37Z", "run": "01976b3e9d1c"}}}}}},
 	}},

@@ -74,16 +74,20 @@ func (s *Service) resolveSource(ctx context.Context, name string) (string, error
 	return "", notFoundErrorf(events.MissingSource, "source %q not found; the owner must be one of: %s", name, strings.Join(slices.Compact(known), ", "))
 }
 
-// TakeOver makes a watched source of definitions the owner of the installation. It
-// calls may after loading the current owner, and changes nothing if may returns
-// false.
-func (s *Service) TakeOver(ctx context.Context, source string, may func() bool) error {
-	before, err := s.o.Definitions.SetOwner(ctx, source, may)
+// TakeOver makes a watched source of definitions the owner of the installation, and
+// gives folders the same access. It calls may after loading the current owner, and
+// changes nothing if may returns false.
+func (s *Service) TakeOver(ctx context.Context, source string, folders []string, may func() bool) error {
+	before, err := s.o.Definitions.SetOwner(ctx, source, folders, may)
 	if err != nil || before == nil {
 		return err
 	}
 	s.o.Log.Info("a source of definitions now owns the installation", "owner", source, "before", *before)
-	s.auditOwnerChange(ctx, Principal{Name: source}, events.OwnerNamed{Owner: source, Before: *before})
+	named := events.OwnerNamed{Owner: source, Before: *before}
+	for _, folder := range folders {
+		named.Changes = append(named.Changes, folder+" may apply any definition until a permission names it")
+	}
+	s.auditOwnerChange(ctx, Principal{Name: source}, named)
 	return nil
 }
 

@@ -29,19 +29,31 @@ func (s *Service) searchRuns(ctx context.Context, who Principal, req events.List
 	limit := min(cmp.Or(req.Limit, 50), 1000)
 	matchesTerms := s.newTermsFilter(req)
 	matches, reads, until := s.newRunFilter(ctx, who, req, matchesTerms), s.runReadFilter(who), time.Now().Add(searchTimeBudget)
+	needle := strings.ToLower(req.Text)
+	if req.Environment != "" {
+		needle = environmentTerm(req.Environment)
+	}
 	for {
-		page := s.o.Index.List(req, reads)
+		page := s.o.Index.Search(req, reads, needle)
 		some, err := parallelMap(page.Lines, func(line index.Line) (listedRun, error) {
 			t, known := s.searchTermCache.get(line.ID)
 			if known = known && t.recordCount == line.Records; known && !matchesTerms(t) {
+				s.o.Index.SetText(line, t.indexed)
 				return listedRun{}, nil
 			}
 			if w, _ := s.waitingRunCache.get(line.ID); w.state != nil && w.recordCount == line.Records && req.Mine {
 				return listedRun{run.View(w.state, line.Records), w.state}, nil
 			}
 			view, st, err := s.readLastRecord(ctx, line)
-			if !known && st != nil && (req.By != "" || req.Text != "") {
-				s.searchTermCache.put(view.ID, searchTermsOf(view, st), 1, maxCachedSearchTerms)
+			if err == nil && (req.By != "" || needle != "") {
+				t = searchTerms{}
+				if st != nil {
+					t = searchTermsOf(view, st)
+					s.searchTermCache.put(view.ID, t, 1, maxCachedSearchTerms)
+				}
+				if st == nil || view.Records == line.Records {
+					s.o.Index.SetText(line, t.indexed)
+				}
 			}
 			return listedRun{view, st}, err
 		})
@@ -105,12 +117,21 @@ type searchTerms struct {
 	recordCount int64
 	users       []string
 	text        string // lowercase
+	indexed     string // text, followed by a term for each environment of the run
 }
 
 func searchTermsOf(v events.RunView, st *run.State) searchTerms {
 	commit, _ := st.Inputs["commit"].(string)
-	return searchTerms{v.Records, append([]string{v.RequestedBy}, v.Authors...), strings.ToLower(strings.Join([]string{v.Title, v.ID, st.Source.Commit, commit}, "\n"))}
+	text := strings.ToLower(strings.Join([]string{v.Title, v.ID, st.Source.Commit, commit}, "\n"))
+	indexed := text
+	for _, name := range st.ConcernedEnvironments() {
+		indexed += environmentTerm(name)
+	}
+	return searchTerms{v.Records, append([]string{v.RequestedBy}, v.Authors...), indexed[:len(text)], indexed}
 }
+
+// environmentTerm returns the text by which the runs of an environment are indexed.
+func environmentTerm(name string) string { return "\x00" + name + "\x00" }
 
 // newTermsFilter returns a function that reports whether search terms match a
 // request.

@@ -21,8 +21,23 @@ func (s *Service) getServerInfo(ctx context.Context, who Principal, _ emptyReque
 	info.EndingCredentials = slices.DeleteFunc(s.o.Broker.Ending(), func(c events.EndingCredential) bool {
 		return who.Kind != bus.KindAdmin && (c.Kind != who.Kind || c.Name != who.Name)
 	})
-	info.FlagDebts = s.staleFlagNames(ctx)
+	info.FlagDebts, info.CoOwners = s.staleFlagNames(ctx), s.o.Definitions.CoOwners()
+	if who.Kind == bus.KindAdmin {
+		info.WithoutPermission = s.usersWithoutPermission()
+	}
 	return &info, nil
+}
+
+// usersWithoutPermission returns the sorted names of the user credentials that cannot
+// read anything.
+func (s *Service) usersWithoutPermission() (names []string) {
+	for _, p := range s.o.Broker.ListPrincipals() {
+		if p.Kind == bus.KindUser && !s.readAccess(Principal{Kind: p.Kind, Name: p.Name}).Anything() {
+			names = append(names, p.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // undeliveredReportAge is the maximum age of runs whose undelivered notifications

@@ -18,6 +18,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-playground/validator/v10"
@@ -120,6 +121,7 @@ type Service struct {
 	commitHistoryCache cache[[2]string, *events.CommitHistory] // keyed by run ID and commit
 	eventSourceCache   cache[string, events.RunSource]         // keyed by event ID
 	staleFlags         staleFlagCache
+	flagNames          atomic.Pointer[flagNames]
 	instances          instanceCache
 }
 

@@ -19,6 +19,9 @@ func (s *Service) setSinkConnection(ctx context.Context, who Principal, req *eve
 	}
 	secrets := maps.Clone(req.Secrets)
 	if len(secrets) == 0 && (req.URL == "" || req.URL == c.URL) { // do not send the stored secret to another URL
+		if problem := c.LostProblem(); problem != "" {
+			return nil, requestErrorf(events.CodeConflict, "%s. To send unsigned events, remove the connection and create it again", problem)
+		}
 		secrets = c.Secrets
 	}
 	c = connect.Connection{Name: cmp.Or(req.Name, req.Kind), Kind: req.Kind, URL: cmp.Or(req.URL, c.URL), By: who.Name, At: s.Now(), Secrets: secrets}

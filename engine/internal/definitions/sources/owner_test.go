@@ -23,8 +23,10 @@ func TestFirstSourceOwnsInstallationAndFollowsMovedFolder(t *testing.T) {
 	writeFile(t, platform, "one.yaml", workflow("one", ""))
 	writeFile(t, team, "two.yaml", workflow("two", ""))
 	writeFile(t, team, "leads.yaml", leadRolesYAML)
-	s := startEngine(t, engine.Options{Workflows: []string{platform, team}})
+	s := startEngine(t, engine.Options{Workflows: []string{platform}})
 	s.assertOwner("new", "folder:"+platform)
+	s.o.Workflows = []string{platform, team} // a folder that is added later gets no special access
+	s.restart()
 	if h := s.waitForEvent(events.DefinitionRefused); h.By != "folder:"+team || !strings.Contains(strings.Join(h.Reasons, ""), "leads.yaml:1:1: folder:"+team+" may not apply Roles leads") {
 		t.Errorf("the other source is told %+v", h)
 	}
@@ -79,7 +81,9 @@ func TestSourcesReapplyWhenOwnerChanges(t *testing.T) {
 	writeFile(t, platform, "one.yaml", workflow("one", ""))
 	writeFile(t, team, "leads.yaml", leadRolesYAML)
 	s := startEngine(t, engine.Options{Workflows: []string{platform, team}})
-	s.assertEqual("at first", s.definitionNames(), "one")
+	adminRequest[events.OwnerNamed](s, events.VerbOwner, events.NameOwner{Source: platform})
+	s.waitForEvent(events.DefinitionRefused)
+	s.assertEqual("with a single owner", s.definitionNames(), "one")
 	adminRequest[events.OwnerNamed](s, events.VerbOwner, events.NameOwner{Source: team})
 	s.waitForEvent(events.DefinitionRecovered)
 	s.assertEqual("under the team's folder", s.definitionNames(), "leads one")
@@ -92,4 +96,43 @@ func TestSourcesReapplyWhenOwnerChanges(t *testing.T) {
 	s.assertEqual("under nobody", s.definitionNames(), "leads one")
 	s.restart()
 	s.assertOwner("after a restart", "")
+}
+
+func TestFoldersOfFirstStartShareOwnerAccessUntilAPermissionNamesThem(t *testing.T) {
+	t.Parallel()
+	platform, team := t.TempDir(), t.TempDir()
+	writeFile(t, platform, "one.yaml", workflow("one", ""))
+	writeFile(t, team, "leads.yaml", leadRolesYAML)
+	writeFile(t, team, "staging.yaml", "apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: staging}\n")
+	s := startEngine(t, engine.Options{Workflows: []string{platform, team}})
+	s.restart()
+	s.assertEqual("co-owners", strings.Join(adminRequest[events.ServerInfo](s, events.VerbServer, nil).CoOwners, " "), "folder:"+team)
+	s.assertEqual("source of the environment", s.definition("staging").Source, "folder:"+team)
+	s.assertEqual("source of the roles", s.definition("leads").Source, "folder:"+team)
+
+	writeFile(t, platform, "limits.yaml", "apiVersion: penstock/v1\nkind: Roles\nmetadata: {name: limits}\nspec: {permissions: [{sources: ['folder:"+team+"'], definitions: ['Environment/staging']}]}\n")
+	if h := s.waitForEvent(events.DefinitionRefused); !strings.Contains(strings.Join(h.Reasons, ""), "may not apply Roles leads") {
+		t.Errorf("got %+v, want the team's Roles to be rejected", h)
+	}
+	if names := s.definitionNames(); strings.Contains(names, "leads") {
+		t.Errorf("active definitions: %s", names)
+	}
+}
+
+func TestStatus_DegradedIfOwnerIsNotWatched(t *testing.T) {
+	t.Parallel()
+	old, moved, team := t.TempDir(), t.TempDir(), t.TempDir()
+	writeFile(t, old, "one.yaml", workflow("one", ""))
+	writeFile(t, moved, "one.yaml", workflow("one", ""))
+	s := startEngine(t, engine.Options{Workflows: []string{old, team}})
+	s.o.Workflows = []string{moved, team}
+	s.restart()
+	degraded := func() string {
+		return strings.Join(adminRequest[events.ServerInfo](s, events.VerbServer, nil).Degraded, "; ")
+	}
+	if got := degraded(); !strings.Contains(got, "folder:"+old) || !strings.Contains(got, "penstock admin owner") {
+		t.Errorf("degraded: %q", got)
+	}
+	adminRequest[events.OwnerNamed](s, events.VerbOwner, events.NameOwner{Source: moved})
+	s.assertEqual("degraded after the owner is set", degraded(), "")
 }

@@ -195,7 +195,8 @@ func (s *Sources) Start(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// claimOwnership makes the first source the owner of a new installation. It also
+// claimOwnership makes the first source the owner of a new installation, and gives the
+// other folders the same access, since whoever starts the server chose them. It also
 // makes a folder the owner if it is the only source and the previous owner was no
 // source or a folder that is no longer watched. That requires Options.Alone: other
 // engines may watch other folders, so with several engines only an administrator
@@ -204,7 +205,23 @@ func (s *Sources) claimOwnership(ctx context.Context) error {
 	if !s.mayOwn() {
 		return nil
 	}
-	return s.o.Service.TakeOver(ctx, s.list[0].name, s.mayOwn)
+	var folders []string
+	for _, src := range s.list[1:] {
+		if src.backend.isLocal() {
+			folders = append(folders, src.name)
+		}
+	}
+	return s.o.Service.TakeOver(ctx, s.list[0].name, folders, s.mayOwn)
+}
+
+// OwnerProblem reports that the installation is owned by a folder that is no longer
+// watched, as after a restore on a host with other paths. Otherwise it returns "".
+func (s *Sources) OwnerProblem() string {
+	owner := s.o.Store.Owner()
+	if !s.o.Alone || len(s.list) == 0 || !strings.HasPrefix(owner, "folder:") || slices.Contains(s.Names(), owner) {
+		return ""
+	}
+	return fmt.Sprintf("the installation is owned by %s, which this server does not watch; if the folder has moved, run penstock admin owner PATH", owner)
 }
 
 func (s *Sources) mayOwn() bool {
@@ -263,7 +280,7 @@ func (s *Sources) syncSource(ctx context.Context, src *source, first bool) error
 		src.last = *now
 	}
 	src.set(func(st *events.DefinitionSource) { st.Error, st.Since = "", nil })
-	again := src.retryCatalog != "" && src.retryCatalog != s.o.Store.Current().Digest || src.owner != s.o.Store.Owner() && len(src.last.Files) > 0
+	again := src.retryCatalog != "" && src.retryCatalog != s.o.Store.Current().Digest || src.owner != s.o.Store.OwnerFor(src.name) && len(src.last.Files) > 0
 	if now == nil && !again {
 		m := src.memory
 		m.Unreachable = false
@@ -285,7 +302,7 @@ func (s *Sources) deliver(ctx context.Context, src *source) error {
 	l, told := src.last, ""
 	l.By, l.Source = src.name, src.name
 	l.Tell = func(problems []string) bool { return problemsDigest(l.Commit, problems) != src.memory.Told }
-	src.owner = s.o.Store.Owner()
+	src.owner = s.o.Store.OwnerFor(src.name)
 	applied, err := s.o.Service.Apply(ctx, l.Delivery)
 	if err != nil {
 		return err

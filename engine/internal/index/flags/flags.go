@@ -10,6 +10,7 @@ package flags
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -22,6 +23,8 @@ import (
 	"time"
 
 	"github.com/penstock-cd/penstock/engine/env"
+	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -60,6 +63,9 @@ type Answer struct {
 	Rule    int // 1-based index of the matching targeting rule
 	Bucket  int // the user's bucket, or -1 if it was not used
 	Error   string
+	// Mistyped lists the 1-based indexes of the rules that were skipped because they
+	// cannot use the values in the context. A missing attribute does not count.
+	Mistyped []int
 }
 
 // Problem describes the evaluation error, or returns "" if there is none.
@@ -70,6 +76,9 @@ func (a Answer) Problem() string {
 	case KeyMissing:
 		return fmt.Sprintf("a targetingKey is required: %d%% of users get %s", a.Share, a.Name)
 	case General:
+		if a.Unavailable {
+			return "the state of " + a.Name + " may be out of date, because its partition is stopped; see penstock status"
+		}
 		return "the definition of " + a.Name + " does not include the variant selected for this user"
 	}
 	return ""
@@ -80,6 +89,9 @@ type Source struct {
 	Definitions func() *workflows.Catalog
 	Place       func(name string) *env.Environment // returns the state, or nil if there is none
 	Changed     func() uint64                      // increases when any state changes
+	// Stopped reports which partitions are stopped. It may be nil.
+	Stopped func() [events.Partitions]bool
+	Queue   *Queue // may be nil
 }
 
 // Flags holds the feature flags of an installation.
@@ -94,7 +106,7 @@ func New(from Source) *Flags { return &Flags{from: from} }
 // In returns the current flags of an environment, given its current or a former
 // name. It returns nil if there is no such environment.
 func (f *Flags) In(environment string) *Set {
-	at, cat := f.from.Changed(), f.from.Definitions()
+	at, cat := f.version(), f.from.Definitions()
 	e := cat.Environments[environment]
 	if e == nil {
 		return nil
@@ -104,13 +116,49 @@ func (f *Flags) In(environment string) *Set {
 	}
 	s := &Set{at: at, cat: cat, environment: e, byName: map[string]*Flag{}}
 	for name, def := range cat.Flags {
-		flag := newFlag(def, Place(cat, f.from.Place, name, environment))
+		flag := newFlag(def, f.State(cat, name, environment))
+		flag.Unavailable = at.stopped[partitionOf(cat, name, environment)]
 		s.All, s.byName[name] = append(s.All, flag), flag
 	}
 	slices.SortFunc(s.All, func(a, b *Flag) int { return strings.Compare(a.Name, b.Name) })
 	s.Made, s.Tag = time.Now(), s.tag()
 	f.in.Store(e.Known(), s)
 	return s
+}
+
+// version identifies everything but the definitions that a Set was built from.
+type version struct {
+	states, queue uint64
+	stopped       [events.Partitions]bool
+}
+
+func (f *Flags) version() version {
+	v := version{states: f.from.Changed(), queue: f.from.Queue.version()}
+	if f.from.Stopped != nil {
+		v.stopped = f.from.Stopped()
+	}
+	return v
+}
+
+func partitionOf(cat *workflows.Catalog, flag, environment string) int {
+	return events.Partition(record.Environment, cat.Known(workflows.FlagPlace(flag, environment)))
+}
+
+// Unavailable reports whether a flag has no value in an environment, because the
+// partition with its state is stopped.
+func (f *Flags) Unavailable(cat *workflows.Catalog, flag, environment string) bool {
+	return f.from.Stopped != nil && f.from.Stopped()[partitionOf(cat, flag, environment)]
+}
+
+// Queue returns the queue of flags to turn off.
+func (f *Flags) Queue() *Queue { return f.from.Queue }
+
+// State is like Place, but a flag that is queued to be turned off is already off.
+func (f *Flags) State(cat *workflows.Catalog, flag, environment string) env.Flag {
+	queued := f.from.Queue.off(cat.Known(workflows.FlagPlace(flag, environment))) // read first, because the queue drops a switch after it is recorded
+	at := Place(cat, f.from.Place, flag, environment)
+	at.Off = cmp.Or(at.Off, queued)
+	return at
 }
 
 // Place returns the state of a flag in an environment. If no run has released the
@@ -133,7 +181,7 @@ type Set struct {
 	Tag  string    // changes when a flag's definition or state does
 	Made time.Time // when the snapshot was built
 
-	at          uint64
+	at          version
 	cat         *workflows.Catalog
 	environment *workflows.Environment
 	byName      map[string]*Flag
@@ -142,9 +190,14 @@ type Set struct {
 func (s *Set) tag() string {
 	h := sha256.New()
 	for _, f := range s.All {
-		fmt.Fprintf(h, "%s %s %d %t\n", f.Name, s.cat.Flags[f.Name].Origin.Digest, f.Share, f.Off != nil)
+		fmt.Fprintf(h, "%s %s %d %t %t\n", f.Name, s.cat.Flags[f.Name].Origin.Digest, f.Share, f.Off != nil, f.Unavailable)
 	}
 	return hex.EncodeToString(h.Sum(nil)[:16])
+}
+
+// Unavailable reports whether the environment has flags and none of them has a value.
+func (s *Set) Unavailable() bool {
+	return len(s.All) > 0 && !slices.ContainsFunc(s.All, func(f *Flag) bool { return !f.Unavailable })
 }
 
 // Fits reports whether patterns is empty or matches a current or former name of
@@ -159,8 +212,12 @@ func (s *Set) Fits(patterns []string) bool {
 // Flag is a flag in an environment.
 type Flag struct {
 	env.Flag
-	Name     string
-	Rules    []*workflows.FlagRule
+	Name  string
+	Rules []*workflows.FlagRule
+	// Unavailable means that the flag has no value. Its partition is stopped, so its
+	// state may be out of date: it may have been turned off since a restored backup.
+	Unavailable bool
+
 	released *Variant
 	others   *Variant
 	variants map[string]*Variant
@@ -190,6 +247,9 @@ func (s *Set) Evaluate(ctx context.Context, flag string, u User) Answer {
 
 // Evaluate evaluates the flag for a user.
 func (f *Flag) Evaluate(ctx context.Context, u User) Answer {
+	if f.Unavailable {
+		return Answer{Flag: f, Error: General, Bucket: -1}
+	}
 	a := f.evaluate(ctx, u)
 	if a.Variant == nil && a.Error == "" { // the definition is invalid, but an earlier version with fewer checks accepted it
 		a.Reason, a.Error = "", General
@@ -203,7 +263,11 @@ func (f *Flag) evaluate(ctx context.Context, u User) Answer {
 		return a
 	}
 	for i, rule := range f.Rules {
-		if holds, err := rule.When.Bool(ctx, map[string]any{"context": u.Context, "now": u.Now}); err == nil && holds {
+		holds, err := rule.When.Bool(ctx, map[string]any{"context": u.Context, "now": u.Now})
+		if err != nil && !strings.Contains(err.Error(), "no such key") { // CEL has no error type for a missing attribute
+			a.Mistyped = append(a.Mistyped, i+1)
+		}
+		if err == nil && holds {
 			a.Variant, a.Reason, a.Rule = f.variants[rule.Variant], Targeted, i+1
 			return a
 		}
