@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"fmt"
 	"net/http"
 	"slices"
@@ -141,4 +142,54 @@ spec:
 	if slices.Sort(got); !slices.Equal(got, []string{"aaa ana [ben]", "fff ana [ben]"}) {
 		t.Errorf("the runs are %q", got)
 	}
+}
+
+func TestIdentify_CoversChildRunsRollbacksAndRestores(t *testing.T) {
+	const approve = "approve: {approval: {environments: [production], quorum: [{role: managers, count: 1}], exclude: [authors], binds: [build.digest]}, next: production, onFail: stopped}"
+	s := newDeployHarness(t, environmentDoc("production"), workflowDoc("shop", "", approve, deployState("production", "done")),
+		workflowDoc("parent", "", "child: {workflow: {name: review}, next: done, onFail: stopped}"), `apiVersion: penstock/v1
+kind: Workflow
+metadata: {name: review}
+spec:
+  initial: approve
+  states:
+    approve: {approval: {quorum: [{role: managers, count: 1}], exclude: [authors]}, next: done, onFail: stopped}
+    done: {final: succeeded}
+    stopped: {final: failed}`)
+	wantAuthor := func(run, user string) {
+		t.Helper()
+		s.wantRejected(user, events.VerbDecide, events.Decide{ID: s.nextRequestID(), Run: run, Decision: events.Approve, Content: s.explainRun(run).Waiting[0].Content},
+			events.CodeDenied, user+" is an author")
+	}
+	s.mustSucceed("jonas", events.VerbIdentifyAuthor, events.IdentifyAuthor{ID: "1", Author: "git:dev@shop.example", As: events.AuthorUser, User: "ana"}, nil)
+	wantAuthor(s.explainRun(s.startRelease("parent", "v1")).Waiting[0].Run, "ana")
+	for _, version := range []string{"v1", "v2"} {
+		s.approve("li", s.startRelease("shop", version))
+	}
+	rollback := s.rollBack("jonas", productionRollback).Run.ID
+	wantAuthor(rollback, "ana")
+	var view events.RunView
+	if s.mustSucceed("li", events.VerbGet, events.GetRun{Run: rollback}, &view); !slices.Equal(view.Authors, []string{"ana"}) {
+		t.Errorf("approvers see the authors %q", view.Authors)
+	}
+	s.approve("li", rollback)
+	s.wantDeployed("production", "v1 v2 v1")
+	s.verifyRecords()
+
+	var backup bytes.Buffer
+	if err := s.streamBackup(t.Context(), &backup); err != nil {
+		t.Fatal(err)
+	}
+	s.stopEngine()
+	s.dir = t.TempDir()
+	if _, err := Restore(t.Context(), Options{Dir: s.dir}, bytes.NewReader(backup.Bytes())); err != nil {
+		t.Fatal(err)
+	}
+	s.startEngine()
+	var stopped events.Epochs
+	s.mustRequest(t, events.VerbNewEpoch, events.NewEpoch{}, &stopped)
+	for _, p := range stopped.Epochs {
+		s.mustRequest(t, events.VerbNewEpoch, events.NewEpoch{Partition: &p.Partition, Reason: "checked", Confirm: true}, nil)
+	}
+	wantAuthor(s.startRelease("shop", "v3"), "ana")
 }

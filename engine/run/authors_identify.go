@@ -87,6 +87,21 @@ func (x *step) resolveAuthor(author string) []string {
 	return names
 }
 
+// NamedAuthors returns the authors for display and reports: an author who was identified
+// as a user has that user's name.
+func (s *State) NamedAuthors() []string {
+	if len(s.Identified) == 0 {
+		return s.Authors
+	}
+	var names []string
+	for _, author := range s.Authors {
+		if name := cmp.Or(s.Identified[workflows.AuthorIdentity(author)].User.Name, author); !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // unidentifiedAuthors returns the authors that nobody has identified.
 func (x *step) unidentifiedAuthors() (authors []string) {
 	if x.s.Core < coreVersionIdentifiedAuthors {
@@ -137,7 +152,7 @@ const maxListedAuthors = 5
 func (x *step) unidentifiedReason(authors []string) string {
 	names := slices.Clone(authors)
 	if o := x.s.Opener; o != nil && slices.Contains(names, o.ID) {
-		names[slices.Index(names, o.ID)] += " (" + cmp.Or(o.Login, "the account") + " who opened the pull request)"
+		names[slices.Index(names, o.ID)] += parenthesize("opened the pull request" + prefixIfSet(" as ", o.Login))
 	}
 	if len(names) == 1 {
 		return "the author " + names[0] + " is not identified"

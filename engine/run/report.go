@@ -131,7 +131,7 @@ const (
 // finally, over a size limit, or with an emergency override, which is reviewed
 // later.
 func (x *step) deployedChange(t *Task) *record.DeployedChange {
-	c := &record.DeployedChange{Title: x.s.Title, StartedBy: x.s.RequestedBy, Authors: slices.Clone(x.s.Authors)}
+	c := &record.DeployedChange{Title: x.s.Title, StartedBy: x.s.RequestedBy, Authors: slices.Clone(x.s.NamedAuthors())}
 	for _, a := range x.s.Given {
 		for _, d := range a.Said {
 			if d.Decision == events.Approve && !(d.Kept && d.Lapsed != "") && !slices.Contains(c.ApprovedBy, d.User) {

@@ -29,7 +29,7 @@ func (s *State) Status() string {
 // View returns the list view of a run. records is the version of its last record.
 func View(s *State, records int64) events.RunView {
 	v := events.RunView{ID: s.ID, Workflow: s.Workflow, Definition: s.Def, Title: s.Title, Status: s.Status(),
-		State: s.At, RequestedBy: s.starter(), Authors: s.Authors, StartedAt: fromMillis(s.StartedAt), EndedAt: timePtr(s.EndedAt),
+		State: s.At, RequestedBy: s.starter(), Authors: s.NamedAuthors(), StartedAt: fromMillis(s.StartedAt), EndedAt: timePtr(s.EndedAt),
 		Records: records, Cause: s.Cause, Origin: s.Origin}
 	if s.Done() {
 		v.Outcome, v.Message, v.End = s.Outcome, s.Message, new(s.endReason())

@@ -156,7 +156,7 @@ func (l *deploymentLog) deploymentView(d record.DeploymentEntry, reads func(work
 		return v, err
 	}
 	given, err := l.s.approvalsAt(l.ctx, st, at)
-	v.Workflow, v.Title, v.StartedBy, v.Authors, v.ApprovedBy = st.Workflow, st.Title, st.RequestedBy, st.Authors, approvers(given, at)
+	v.Workflow, v.Title, v.StartedBy, v.Authors, v.ApprovedBy = st.Workflow, st.Title, st.RequestedBy, st.NamedAuthors(), approvers(given, at)
 	if st.Visits[state] > 0 {
 		v.State = state
 	}

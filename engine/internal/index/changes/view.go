@@ -27,7 +27,7 @@ func (r *Run) View(i int, parents []*Run, defs Catalogs) events.Change {
 	v.EndedAt = utc(v.EndedAt)
 	v.Run, v.Workflow, v.Definition, v.Origin, v.Title, v.Outcome = r.ID, r.workflow, r.definition, st.Origin, st.Title, cmp.Or(c.outcome, r.outcome)
 	v.StartedBy, v.StartedAt, v.Via, v.Cause, v.Parent, v.Again = r.by, utc(&r.began), r.via, r.cause, r.Parent, c.again
-	v.Authors = st.Authors
+	v.Authors = st.NamedAuthors()
 	if c.undone {
 		v.Result = "undone"
 	}
