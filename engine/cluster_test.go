@@ -74,7 +74,7 @@ type testEngine struct {
 	runErr chan error
 }
 
-func startEngineAndWait(t *testing.T, external, name string, prepare ...func(*Engine)) *testEngine {
+func startEngineAndWait(t testing.TB, external, name string, prepare ...func(*Engine)) *testEngine {
 	t.Helper()
 	m := startEngineAsync(t, external, name, prepare...)
 	m.awaitReady(t)
@@ -82,7 +82,7 @@ func startEngineAndWait(t *testing.T, external, name string, prepare ...func(*En
 }
 
 // startEngineAsync starts an engine without waiting until it is ready.
-func startEngineAsync(t *testing.T, external, name string, prepare ...func(*Engine)) *testEngine {
+func startEngineAsync(t testing.TB, external, name string, prepare ...func(*Engine)) *testEngine {
 	t.Helper()
 	e, err := New(Options{Dir: t.TempDir(), Owned: true, HTTP: "none", External: external, Instance: name})
 	if err != nil {
@@ -100,7 +100,7 @@ func startEngineAsync(t *testing.T, external, name string, prepare ...func(*Engi
 	return m
 }
 
-func (m *testEngine) awaitReady(t *testing.T) {
+func (m *testEngine) awaitReady(t testing.TB) {
 	t.Helper()
 	select {
 	case <-m.Ready():
@@ -111,7 +111,7 @@ func (m *testEngine) awaitReady(t *testing.T) {
 	}
 }
 
-func (m *testEngine) mustRequest(t *testing.T, verb string, req, result any) {
+func (m *testEngine) mustRequest(t testing.TB, verb string, req, result any) {
 	t.Helper()
 	body, err := json.Marshal(req)
 	if err != nil {

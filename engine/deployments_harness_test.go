@@ -24,7 +24,7 @@ import (
 // After every action it waits until the engine is idle, so tests need no timing.
 // Each repository has one branch, and its commits are called v1, v2 and so on.
 type deployHarness struct {
-	t   *testing.T
+	t   testing.TB
 	dir string
 	*testEngine
 	requests int
@@ -56,7 +56,7 @@ spec:
     - {roles: [testers], allow: [environment.hold], environments: [staging]}
 `
 
-func newDeployHarness(t *testing.T, definitions ...string) *deployHarness {
+func newDeployHarness(t testing.TB, definitions ...string) *deployHarness {
 	t.Helper()
 	s := &deployHarness{t: t, dir: t.TempDir(), changed: make(chan struct{}, 1), pending: map[string]int{}, states: map[string]*run.State{},
 		tasks: map[string]*events.Task{}, versionByID: map[string]string{}}

@@ -49,7 +49,7 @@ spec:
 `
 
 // requestAs sends a request as a user.
-func (m *testEngine) requestAs(t *testing.T, user, verb string, req any) events.Answer {
+func (m *testEngine) requestAs(t testing.TB, user, verb string, req any) events.Answer {
 	t.Helper()
 	body, err := json.Marshal(req)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // startStandalone starts an engine with the embedded server and lazy syncing.
-func startStandalone(t *testing.T, prepare ...func(*Engine)) *testEngine {
+func startStandalone(t testing.TB, prepare ...func(*Engine)) *testEngine {
 	return startEngineAndWait(t, "", "one", append([]func(*Engine){func(e *Engine) { e.o.Listen, e.o.Sync = "127.0.0.1:0", "lazy" }}, prepare...)...)
 }
 

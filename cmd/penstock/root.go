@@ -51,7 +51,7 @@ func (a *app) commandsByGroup() map[string][]*cobra.Command {
 		"runs": {a.runCommand(), a.runsCommand(), a.getCommand(), a.watchCommand(), a.logsCommand(), a.artifactCommand(), a.whyCommand(),
 			a.approveCommand(), a.rejectCommand(), a.requestChangesCommand(), a.withdrawCommand(), a.delegateCommand(), a.escalateCommand(), a.authorsCommand(), a.identifyCommand(),
 			a.cancelCommand(), a.pauseCommand(), a.resumeCommand(), a.retryCommand(), a.breakGlassCommand(), a.reviewsCommand(), a.reviewCommand()},
-		"definitions": {a.showCommand(), a.graphCommand(), a.diffCommand(),
+		"definitions": {a.showCommand(), a.graphCommand(), a.diffCommand(), a.backtestCommand(),
 			a.initCommand(), a.checkCommand(), a.testCommand(), a.evalCommand(), a.schemaCommand(), a.applyCommand(), a.definitionsCommand(), a.environmentsCommand(), a.flagsCommand(), a.historyCommand(), a.rollbackCommand()},
 		"events": {a.eventsCommand(), a.notifyCommand(), a.connectCommand(), a.auditCommand(), a.doraCommand()},
 		"server": {a.demoCommand(), a.serverCommand(), a.uiCommand(), a.loginCommand(), a.logoutCommand(), a.workerCommand(), a.superviseCommand(), a.statusCommand(), a.healthcheckCommand(), a.accessCommand(), a.authCommand(), a.credentialCommand(), a.adminCommand(), a.benchCommand(), a.benchProcessCommand(), a.versionCommand()},

@@ -215,7 +215,7 @@ func (o *operation) validateValue(schema *huma.Schema, location string, v any, v
 // readBody adds the fields of the body to req.
 func (o *operation) readBody(w http.ResponseWriter, r *http.Request, req map[string]any, validation *huma.ValidateResult) error {
 	limit := int64(maxBodyBytes)
-	if o.Verb == events.VerbApply {
+	if o.Verb == events.VerbApply || o.Verb == events.VerbBacktest {
 		limit = maxDefinitionsBytes
 	}
 	p, err := readLimitedBody(w, r, limit)
@@ -275,7 +275,7 @@ func (o *operation) translateRequest(req map[string]any) (err error) {
 		fallthrough
 	case events.VerbAuditLog, events.VerbAuditDefinitions:
 		from, to, err = events.Period(text("from"), text("to"))
-	case events.VerbMeasures:
+	case events.VerbMeasures, events.VerbBacktest:
 		from, to, err = events.Since(text("since"), text("until"), time.Now())
 		delete(req, "since")
 		delete(req, "until")

@@ -351,6 +351,9 @@ func (x *step) approvalOutcome() (string, *events.TaskError, bool) {
 		return events.Failed, err, true
 	}
 	x.revalidateApproval(a)
+	if x.isProbed() {
+		x.probe.observeApproval(x)
+	}
 	for _, env := range a.Envs {
 		x.requestSources(env)
 	}

@@ -27,6 +27,9 @@ func (x *step) handleDecision(d *events.Decide) {
 		x.declareAuthors(a, d)
 		return
 	}
+	if x.isProbed() {
+		x.probe.observeDecision(x, d)
+	}
 	d = new(*d)
 	d.To = x.d.Now.Person(d.To)
 	roles, instead := x.effectiveRoles(a, x.in.By, x.senderRoles())

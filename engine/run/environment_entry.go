@@ -37,6 +37,9 @@ func (x *step) advanceEntry(t *Task) {
 		return
 	}
 	x.markStaleApprovals(t.Env)
+	if x.isProbed() {
+		x.probe.observeEntry(x, t, false)
+	}
 	t.Before = x.entryBlocker(t)
 	switch t.Before {
 	case "":

@@ -23,6 +23,9 @@ func init() {
 func (x *step) parallelOutcome(st *workflows.State) (string, *events.TaskError, bool) {
 	outcome, err, over := x.joinBranches(st)
 	if over && outcome == events.Succeeded {
+		if x.isProbed() {
+			x.probe.observeGate(x, st.Name)
+		}
 		if err = x.evalGate(st); err != nil {
 			outcome = events.Failed
 		}

@@ -36,6 +36,7 @@ type step struct {
 	forQuery            bool                          // the explanation answers a query and is not stored
 
 	budget *recordBudget // space left for tasks, if the record was too large
+	probe  *Probe        // set while a backtest replays the step
 
 	rejectError error // why the reject rule of the open approval cannot be evaluated
 	out         Transition
@@ -45,10 +46,14 @@ type step struct {
 // is not modified. v is the version of the new record, and now is the logical time
 // in Unix milliseconds.
 func Step(d Definitions, prev *State, v int64, in record.Input, now int64) Transition {
+	return stepWithProbe(d, prev, v, in, now, nil)
+}
+
+func stepWithProbe(d Definitions, prev *State, v int64, in record.Input, now int64, probe *Probe) Transition {
 	if prev == nil && in.Start != nil {
 		d = d.forRedeploy(in.Start.Redeploy)
 	}
-	x := &step{ctx: context.Background(), d: d.For(prev), version: v, in: in, credential: in.By, now: now}
+	x := &step{ctx: context.Background(), d: d.For(prev), version: v, in: in, credential: in.By, now: now, probe: probe}
 	x.out.Record = true
 	x.out.Answer.Status = events.StatusApplied
 	if prev != nil {

@@ -58,6 +58,9 @@ func (x *step) runsMode(kind string) string {
 
 // queueTask publishes the current attempt of t, or starts its next rollout step.
 func (x *step) queueTask(t *Task) {
+	if x.isProbed() && t.Status == taskAwaitingEnv {
+		x.probe.observeEntry(x, t, true)
+	}
 	if t.Roll != nil && !t.Roll.Going {
 		x.beginRolloutStep(t)
 		return

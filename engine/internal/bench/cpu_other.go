@@ -4,5 +4,5 @@ package bench
 
 import "time"
 
-// cpuTime returns 0 because CPU time is not available on this platform.
-func cpuTime() time.Duration { return 0 }
+// CPUTime returns 0 because CPU time is not available on this platform.
+func CPUTime() time.Duration { return 0 }

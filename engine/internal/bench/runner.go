@@ -184,13 +184,13 @@ func (r *Runner) Throughput(ctx context.Context, inFlight int, warm, span time.D
 	}
 	stopRefill := r.startRefillLoop()
 	err = r.waitForTrips(ctx, warm, cold+int64(inFlight))
-	before, began, cpu := r.trips.Load(), time.Now(), cpuTime()
+	before, began, cpu := r.trips.Load(), time.Now(), CPUTime()
 	if err == nil {
 		err = r.waitForTrips(ctx, span, before+1)
 	}
 	trips := r.trips.Load() - before
 	rate.PerSecond = float64(trips) / time.Since(began).Seconds()
-	rate.CPU = (cpuTime() - cpu) / time.Duration(max(trips, 1))
+	rate.CPU = (CPUTime() - cpu) / time.Duration(max(trips, 1))
 	r.mu.Lock()
 	r.replaceFinished = false
 	r.mu.Unlock()

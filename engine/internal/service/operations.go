@@ -264,6 +264,13 @@ var Operations = []Operation{
 			Sent:     object{"files": []any{object{"name": "release.yaml", "content": "kind: Workflow\n…"}}, "dryRun": true},
 			Answered: object{"definitions": []any{exampleApplied}}},
 	}},
+	{Verb: events.VerbBacktest, contract: handledBy((*Service).backtestDefinitions), Reads: true, HTTP: []Route{
+		{ID: "backtest-definitions", Path: "POST /v1/backtest", Summary: "Test changed rules on recorded runs",
+			About:  "Compares changed gates, approval rules, requirements, windows and policies with the active ones on the runs of a period. This changes nothing. While the response has next, repeat the request with it as cursor, even if a page is empty.",
+			Fields: "files since=90d until workflow prune cursor", Body: "BacktestBody", Errors: []int{404, 409},
+			Sent:     object{"files": []any{object{"name": "policy.yaml", "content": "kind: Policy\n…"}}},
+			Answered: object{"differences": []any{}, "tested": 194}},
+	}},
 	{Verb: events.VerbWorkflows, contract: handledBy((*Service).listWorkflows), Reads: true, HTTP: []Route{
 		{ID: "list-workflows", Path: "GET /v1/workflows", Summary: "List workflows",
 			About:  "Lists the workflows that the caller may read, with their inputs and whether the caller may start a run.",
