@@ -143,11 +143,11 @@ func (r scaleRequest) measure(ctx context.Context, sides []*installation) (took 
 	for n := range small * r.repeats {
 		for turn := range sides {
 			side := (n + turn) % 2 // alternate which installation goes first, to avoid bias
-			in, began, before := sides[side], time.Now(), cpuTime()
+			in, began, before := sides[side], time.Now(), CPUTime()
 			if err := cmp.Or(r.send(ctx, in, serviceName(n%small*in.services/small)), in.awaitOutbox(ctx)); err != nil {
 				return took, err
 			}
-			took[side] = append(took[side], cmp.Or(cpuTime()-before, time.Since(began))) // some systems do not report CPU time
+			took[side] = append(took[side], cmp.Or(CPUTime()-before, time.Since(began))) // some systems do not report CPU time
 		}
 	}
 	return took, nil
