@@ -211,11 +211,7 @@ func (e *Engine) runScheduleSync(ctx context.Context) {
 			}
 			continue
 		}
-		if e.allStopped() { // already reported, and expected after a restore
-			e.awaitResumed(ctx)
-			continue
-		}
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && !errors.Is(err, errSchedulesStopped) { // stopped partitions are already reported
 			e.o.Log.Error("could not update a schedule, which keeps its previous times; retrying", "error", err)
 		}
 		repeat.Pause(ctx, 5*time.Second)

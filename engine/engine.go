@@ -411,14 +411,21 @@ func (e *Engine) syncSchedules(ctx context.Context) error {
 	ids := append(env.ScheduleIDs(e.defs.Current()), e.index.Schedules()...)
 	slices.Sort(ids)
 	var errs []error
+	var stopped error
 	for _, id := range slices.Compact(ids) {
 		a := e.peers.Do(ctx, record.Schedule, id, record.Input{ID: "set", Kind: record.InScheduleSet, By: "engine"})
-		if !a.Final() {
+		switch {
+		case a.Code == events.CodeStopped:
+			stopped = errSchedulesStopped
+		case !a.Final():
 			errs = append(errs, fmt.Errorf("cannot update schedule %s: %s", id, a.Reason))
 		}
 	}
-	return errors.Join(errs...)
+	return cmp.Or(errors.Join(errs...), stopped)
 }
+
+// errSchedulesStopped means that only schedules in stopped partitions were not updated.
+var errSchedulesStopped = errors.New("schedules in stopped partitions keep their previous times until the partitions resume")
 
 // ensureConsumers creates a consumer for every task kind, so that workers can wait
 // for the first task.

@@ -32,13 +32,13 @@ func Period(from, to string) (begin, end time.Time, err error) {
 			return time.Time{}, nil
 		}
 		if day, err := time.Parse(time.DateOnly, s); err == nil {
-			return day.AddDate(0, 0, days), nil
+			return clampToJSON(day.AddDate(0, 0, days)), nil
 		}
 		at, err := ParseTime(s)
 		if err != nil {
 			return at, fmt.Errorf("%q is not a date such as 2026-03-31 or a time such as 2026-03-31T18:00:00+02:00", s)
 		}
-		return at.UTC(), nil
+		return clampToJSON(at.UTC()), nil
 	}
 	if begin, err = read(from, 0); err == nil {
 		end, err = read(to, 1)
@@ -47,6 +47,14 @@ func Period(from, to string) (begin, end time.Time, err error) {
 		err = fmt.Errorf("the period ends at %s, before it starts at %s", to, from)
 	}
 	return begin, end, err
+}
+
+// clampToJSON limits a UTC time to the last one that JSON can represent.
+func clampToJSON(t time.Time) time.Time {
+	if t.Year() > 9999 {
+		return time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
+	}
+	return t
 }
 
 // Report is a page of the changes in a period, ordered by start time. A page can be

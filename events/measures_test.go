@@ -34,3 +34,10 @@ func TestSince_ParsesLengthsAndDates(t *testing.T) {
 		t.Error("a period ends before it begins")
 	}
 }
+
+func TestPeriod_LastDayCanBeEncoded(t *testing.T) {
+	_, end, err := events.Period("", "9999-12-31")
+	if _, encodeErr := end.MarshalJSON(); err != nil || encodeErr != nil || end.Year() != 9999 {
+		t.Errorf("got %v, %v, %v", end, err, encodeErr)
+	}
+}
