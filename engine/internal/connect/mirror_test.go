@@ -267,7 +267,7 @@ func TestStore_SharedByAllEngines(t *testing.T) {
 		t.Errorf("it has the token %q, %v, %v", token, err, wrong)
 	}
 	e, err := kv.Get(t.Context(), "connection.github")
-	if err != nil || strings.Contains(string(e.Value()), "GITHUB_TOKEN") {
+	if err != nil || strings.Contains(string(e.Value()), `"s"`) || !strings.Contains(string(e.Value()), "env:GITHUB_TOKEN") { // backups include references, but no values
 		t.Errorf("its settings are stored as %s, %v", e.Value(), err)
 	}
 	changed = other.Changed()
