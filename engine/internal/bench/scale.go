@@ -61,7 +61,7 @@ var scaleRequests = []scaleRequest{
 		return in.loadPage(ctx, "/environments/"+service+"-staging", "Deployment history")
 	}},
 	{"search without a hit", scaleRepeats, func(ctx context.Context, in *installation, _ string) error {
-		return countRuns(ctx, in, events.ListRuns{Text: "zzz"}, 0)
+		return countRuns(ctx, in, events.ListRuns{Text: "no such run"}, 0)
 	}},
 	{"page of the flags", 1, func(ctx context.Context, in *installation, _ string) error {
 		return in.loadPage(ctx, "/flags", "service0-feature")
