@@ -84,7 +84,8 @@ func tryQueryRun[T any](v *userRequest, verb, run string) *T {
 
 func (v *userRequest) checkAccess(defs *activeDefinitions, action, resource string) accessCheck {
 	a, err := cachedQuery(defs, action+" "+resource, func() (events.Access, error) {
-		return queryService[events.Access](v, events.VerbAccess, events.AskAccess{Action: action, Thing: resource})
+		// With Actions, the service does not replay the audit log to date the permissions.
+		return queryService[events.Access](v, events.VerbAccess, events.AskAccess{Action: action, Actions: []string{action}, Thing: resource})
 	})
 	if err != nil {
 		return accessCheck{Why: err.Error()}

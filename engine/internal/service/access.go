@@ -51,10 +51,14 @@ func (s *Service) queryAccess(ctx context.Context, who Principal, req events.Ask
 		return s.checkAction(m, who, req)
 	}
 	out := &events.Access{Definitions: cat.Digest, Cannot: map[string]string{}}
+	explained := req.Action // if it is also in the list, its result is returned as for a single action
 	for _, req.Action = range req.Actions {
 		a, err := s.checkAction(m, who, req)
 		if err != nil {
 			return nil, err
+		}
+		if req.Action == explained {
+			out.Allowed, out.Why = a.Allowed, a.Why
 		}
 		if !*a.Allowed {
 			out.Cannot[req.Action] = a.Why
@@ -75,6 +79,9 @@ func (s *Service) checkAction(m *accessSnapshot, who Principal, req events.AskAc
 	q := workflows.Question{Who: req.Who, Roles: s.principalRoles(about, cat), Action: req.Action, On: thing, Source: workflows.IsSource(req.Who), Widely: m.owner == ""}
 	if q.Source && req.Who == m.owner {
 		return &events.Access{Definitions: cat.Digest, Allowed: new(true), Why: req.Who + " owns this installation and may apply any definition"}, nil
+	}
+	if q.Source && req.At.IsZero() && slices.Contains(s.o.Definitions.CoOwners(), req.Who) {
+		return &events.Access{Definitions: cat.Digest, Allowed: new(true), Why: req.Who + " shares the owner's access and may apply any definition"}, nil
 	}
 	out := cat.Answer(q)
 	s.addGroupDetails(out, cat, about, q, !req.At.IsZero())

@@ -79,3 +79,18 @@ func TestAccess_MultipleActions(t *testing.T) {
 		t.Errorf("%+v", a)
 	}
 }
+
+// The console asks this way, because it does not need the times of the grants.
+func TestAccess_ActionInListIsExplained(t *testing.T) {
+	t.Parallel()
+	s := startTestEngine(t, t.TempDir())
+	s.asAdmin(events.VerbApply, events.Apply{ID: "1", Files: []events.SourceFile{{Name: "banner.yaml", Content: bannerFlagYAML}}}, nil)
+	req := events.AskAccess{Who: "ana", Action: "environment.hold", Thing: "staging"}
+	var single, listed events.Access
+	s.asAdmin(events.VerbAccess, req, &single)
+	req.Actions = []string{req.Action}
+	s.asAdmin(events.VerbAccess, req, &listed)
+	if listed.Allowed == nil || *listed.Allowed != *single.Allowed || listed.Why != single.Why || listed.Why == "" {
+		t.Errorf("got %+v, want the result of %+v", listed, single)
+	}
+}
