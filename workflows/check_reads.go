@@ -314,6 +314,9 @@ func (r *readChecker) warnOptionalOutput(path string, read Read, b *Body, step i
 	if _, optional := Optional(declared); !optional || b.Task == "build" && read.Path[step] == "image" && b.With["image"] != nil { // a build task with an image input always has an image output
 		return
 	}
+	if b.Task == "scan" && read.Path[step] == "checked" { // only older workers omit it, and a rule must not pass then
+		return
+	}
 	this := strings.Join(read.Path[:step+1], ".")
 	if read.When.isRuledOut(assumptions{absent: func(p []string) bool { return len(p) > step && strings.Join(p[:step+1], ".") == this }}) {
 		return

@@ -43,7 +43,8 @@ func ShippedKinds() map[string]*TaskKind {
 				"database": "string?", "sarif": "string?", "licences": "list(string)?",
 				"config": "list(string)?"}, // tools that may read their settings in the checkout
 			Outputs: map[string]string{"critical": "int", "high": "int", "medium": "int", "low": "int", "total": "int",
-				"findings": "list(map(any))", "tools": "list(string)", "report": "string"}},
+				"findings": "list(map(any))", "tools": "list(string)", "report": "string",
+				"checked": "bool?", "unchecked": "string?"}}, // whether vulnerabilities were looked up, and why not; older workers report neither
 		"deploy": {Runs: events.RunsOnce, Status: true,
 			Inputs: map[string]string{"artifact": "string", "strategy": "string", "args": "list(string)?", "env": "map(string)?",
 				"health": "string?", "healthCommand": "list(string)?", "sticky": "bool?", "preview": "string?", "healthTimeout": "duration?", "bake": "duration?", "drain": "duration?", "instances": "int?",
@@ -125,7 +126,7 @@ var builtinInputDocs = map[string]map[string]string{
 		"repository": "Repository with the source, as for build.",
 		"commit":     "Commit to scan.",
 		"tools":      "Any of builtin, gitleaks, trivy, grype, osv-scanner and govulncheck, or auto for all that the worker has. Default: builtin, or none if sarif is set.",
-		"database":   "Folder with OSV files for builtin, absolute or in the checkout.",
+		"database":   "Folder with OSV files for builtin and govulncheck, absolute or in the checkout. Default: the worker's PENSTOCK_OSV_DATABASE.",
 		"sarif":      "Path in the checkout of a SARIF report from another tool. Needs repository and commit.",
 		"licences":   "SPDX identifiers of forbidden licenses.",
 		"config":     "Tools that may read their settings from the checkout. Default: none, because the author of a change could hide findings.",

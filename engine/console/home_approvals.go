@@ -138,9 +138,16 @@ func (a *pendingApproval) addCheckFacts(v *userRequest, b *runBody, envs []event
 	if !current.scanned {
 		return
 	}
+	for _, warning := range current.unchecked {
+		if !slices.Contains(a.Approval.Warnings, warning) {
+			a.addFact(true, "warn", warning)
+		}
+	}
 	severe := current.critical + current.high
 	if severe == 0 {
-		a.addFact(false, "check", "no high-severity findings")
+		if len(current.unchecked) == 0 {
+			a.addFact(false, "check", "no high-severity findings")
+		}
 		return
 	}
 	text := render.Count(severe, "high-severity finding")
@@ -149,7 +156,7 @@ func (a *pendingApproval) addCheckFacts(v *userRequest, b *runBody, envs []event
 			continue
 		}
 		if r, err := queryService[events.RunView](v, events.VerbGet, events.GetRun{Run: e.Run}); err == nil {
-			if was := sumCheckResults(&r); was.scanned && current.critical <= was.critical && current.high <= was.high {
+			if was := sumCheckResults(&r); was.scanned && len(current.unchecked) == 0 && current.critical <= was.critical && current.high <= was.high {
 				a.addFact(false, "check", text+", no more than in "+e.Name)
 				return
 			}
@@ -163,14 +170,17 @@ func (a *pendingApproval) addCheckFacts(v *userRequest, b *runBody, envs []event
 type checkResults struct {
 	tested, scanned                bool
 	passed, failed, critical, high int
+	unchecked                      []string // warnings about scans that did not check for vulnerabilities
 }
 
 func sumCheckResults(r *events.RunView) (sum checkResults) {
-	latest := map[string]map[string]any{} // only the last visit of each state counts
+	latest := map[string]any{} // only the last visit of each state counts
 	for _, s := range r.Path {
 		latest[s.State] = s.Outputs
 	}
-	for _, outputs := range latest {
+	sum.unchecked = render.UncheckedScans(latest)
+	for _, v := range latest {
+		outputs, _ := v.(map[string]any)
 		for _, o := range withBranchOutputs(outputs) {
 			number := func(name string) int { n, _ := o[name].(float64); return int(n) }
 			if _, ok := o["passed"].(float64); ok {

@@ -57,11 +57,30 @@ func TestHome_OffersApproveOnlyWithoutWarnings(t *testing.T) {
 		{map[string]any{"scan": map[string]any{"critical": 0, "high": 2}}, true, "2 high-severity findings, no more than in production"},
 		{map[string]any{"scan": map[string]any{"critical": 0, "high": 3}}, false, "3 high-severity findings: review before approving"},
 		{map[string]any{"scan": map[string]any{"critical": 0, "high": 0}}, true, "no high-severity findings"},
+		{map[string]any{"scan": map[string]any{"critical": 0, "high": 0, "checked": true}}, true, "no high-severity findings"},
+		{map[string]any{"scan": map[string]any{"critical": 0, "high": 0, "checked": false, "unchecked": "no database"}}, false, "Vulnerabilities were not checked"},
+		{map[string]any{"scan": map[string]any{"critical": 0, "high": 2, "checked": false}}, false, "2 high-severity findings: review before approving"},
+		{map[string]any{"scan": map[string]any{"critical": 0, "high": 0, "tools": []any{"builtin"}, "report": "sha256:1"}}, false, "the worker did not report whether"},
 	} {
 		body := httpGet(newTestConsole(fakeWithPendingApproval(c.outputs, false, nil)), "marta's", "/").Body.String()
 		assertContainsAll(t, body, c.fact, "Waiting for release-manager to approve production (1 of 2 approvals).", "2 commits by ana and kofi", `href="/runs/r1">Review`)
 		if strings.Contains(body, `value="approve"`) != c.approve {
 			t.Errorf("%s: Approve is there: %v", c.fact, !c.approve)
+		}
+		if !c.approve && strings.Contains(body, "no high-severity findings") {
+			t.Errorf("%s: the scan is shown as clean", c.fact)
+		}
+	}
+}
+
+func TestSummarizeChecks_UncheckedScan(t *testing.T) {
+	for want, scan := range map[string]map[string]any{
+		"0 critical":                              {"critical": 0.0, "checked": true},
+		"vulnerabilities not checked":             {"critical": 0.0, "checked": false},
+		"2 critical, vulnerabilities not checked": {"critical": 2.0, "tools": []any{"builtin"}, "report": "sha256:1"},
+	} {
+		if got := summarizeChecks(map[string]any{"scan": scan}); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

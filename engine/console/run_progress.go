@@ -122,6 +122,7 @@ func approvedBy(r *events.RunView, s events.Step) (who []string) {
 // built-in task kinds, such as "212 tests, 0 critical".
 func summarizeChecks(outputs map[string]any) string {
 	var facts []string
+	unchecked := len(render.UncheckedScans(map[string]any{"": outputs})) > 0
 	for _, o := range withBranchOutputs(outputs) {
 		if passed, ok := o["passed"].(float64); ok {
 			if failed, _ := o["failed"].(float64); failed > 0 {
@@ -130,9 +131,12 @@ func summarizeChecks(outputs map[string]any) string {
 				facts = append(facts, fmt.Sprintf("%.0f tests", passed))
 			}
 		}
-		if critical, ok := o["critical"].(float64); ok {
+		if critical, ok := o["critical"].(float64); ok && (critical > 0 || !unchecked) {
 			facts = append(facts, fmt.Sprintf("%.0f critical", critical))
 		}
+	}
+	if unchecked {
+		facts = append(facts, "vulnerabilities not checked")
 	}
 	return strings.Join(facts, ", ")
 }

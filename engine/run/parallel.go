@@ -159,6 +159,7 @@ func (x *step) evalGate(st *workflows.State) *events.TaskError {
 			}
 		}
 	}
+	warnings = append(warnings, x.gateScanWarnings(st)...)
 	outcome := events.Succeeded
 	if len(failed) > 0 {
 		outcome = events.Failed

@@ -534,7 +534,7 @@ func (x *step) validateOutputs(t *Task, given map[string]any) (record.Values, er
 	for _, name := range sortedKeys(declared) {
 		typ, optional := strings.CutSuffix(declared[name], "?")
 		v, there := given[name]
-		if !there || v == nil {
+		if !there || v == nil || x.ignoresOutput(t.Kind, name) {
 			if must[name] != "" || !optional && len(must) == 0 {
 				problems = append(problems, fmt.Sprintf("output %q (%s) is missing", name, typ))
 			}

@@ -80,7 +80,7 @@ func (x *step) waitReasons() []events.WaitReason {
 		}
 	}
 	if len(reasons) > 0 {
-		reasons[0].Warnings = x.orderWarnings()
+		reasons[0].Warnings = append(x.orderWarnings(), reasons[0].Warnings...)
 		reasons = append(reasons, x.explainRetainedLocks()...)
 	}
 	return reasons

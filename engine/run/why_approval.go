@@ -34,6 +34,7 @@ func (x *step) explainApproval(a *Approval) events.WaitReason {
 	}
 	r.Rule, r.Have = strings.Join(rules, "; "), x.describeDecisions(a)
 	r.Seats, r.Environments, r.RecheckAt = x.seatViews(a), x.displayEnvNames(a.About()...), x.recheckTime(x.approvalReadsNow(a))
+	r.Warnings = append(r.Warnings, x.approvalScanWarnings()...)
 	if x.forQuery && !x.summaryOnly {
 		r.Plans = x.planViews(a)
 	}

@@ -205,6 +205,9 @@ func (w *simulation) buildOutputs(t *taskAttempt) map[string]any {
 		out["digest"] = cmp.Or(t.answer.Outputs["digest"], any("sha256:"+record.Hash([]byte(image)))) // a tag always resolves to the same digest
 		out["image"], out["tag"] = pinImage(image, out["digest"])
 	}
+	if t.task.Kind == "scan" {
+		out["checked"] = true
+	}
 	for name, v := range t.answer.Outputs {
 		out[name] = workflows.Normal(v)
 	}

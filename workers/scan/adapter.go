@@ -224,7 +224,7 @@ func (a adapter) run(ctx context.Context, job *workers.Job, c invocation, isArti
 		return nil, err
 	}
 	if slices.Contains(a.emptyExitCodes, code) { // report a finding, so that an empty scan is not mistaken for a clean one
-		return []finding{{Tool: a.name, Rule: "nothing-scanned", Severity: low,
+		return []finding{{Tool: a.name, Rule: nothingScannedRule, Severity: low,
 			Title: a.name + " found no supported packages to check"}}, nil
 	}
 	if !slices.Contains(a.okExitCodes, code) {

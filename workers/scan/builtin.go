@@ -19,7 +19,7 @@ const artifactLocation = "artifact"
 
 // checkBuiltin checks the modules of the artifact, or of the checkout if there is no
 // artifact, and searches the checkout for secrets.
-func (h *handler) checkBuiltin(job *workers.Job, in inputs, s scanTarget, tools []string) ([]finding, error) {
+func (h *handler) checkBuiltin(job *workers.Job, in inputs, s scanTarget, tools []string, covered *coverage) ([]finding, error) {
 	invs, fs, err := s.inventories(tools)
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func (h *handler) checkBuiltin(job *workers.Job, in inputs, s scanTarget, tools 
 			fs = append(fs, inv.checkLicenses(in.Licences, dir, h.opts.ModuleCache)...)
 		}
 	}
-	vulnerable, err := checkVulnerable(job, invs, s)
+	vulnerable, err := checkVulnerable(job, invs, s, covered)
 	if err != nil {
 		return nil, err
 	}
@@ -52,11 +52,13 @@ func (h *handler) checkBuiltin(job *workers.Job, in inputs, s scanTarget, tools 
 
 // checkVulnerable matches invs against the database. A missing database is itself a
 // finding, because a count of zero would imply that there are no vulnerabilities.
-func checkVulnerable(job *workers.Job, invs []inventory, s scanTarget) ([]finding, error) {
+func checkVulnerable(job *workers.Job, invs []inventory, s scanTarget, covered *coverage) ([]finding, error) {
 	if len(invs) == 0 {
+		covered.addGap("the builtin scanner found no Go module; add trivy, grype or osv-scanner to tools")
 		return nil, nil
 	}
 	if s.database == "" {
+		covered.addGap("the scan had no vulnerability database; set PENSTOCK_OSV_DATABASE on the worker, or the task's database input")
 		fmt.Fprintf(job.Note, "no vulnerability database, so vulnerabilities are not checked; set the database input to a directory of OSV files\n")
 		return []finding{{Tool: builtin, Rule: "no-database", Severity: low, Location: findingLocation{Path: invs[0].location},
 			Title: "modules were not checked for known vulnerabilities: no database is configured"}}, nil
@@ -66,6 +68,11 @@ func checkVulnerable(job *workers.Job, invs []inventory, s scanTarget) ([]findin
 		return nil, taskError("database_unreadable", err.Error())
 	}
 	fmt.Fprintf(job.Stdout, "%s: advisories for %d modules\n", s.database, len(db))
+	if len(db) == 0 {
+		covered.addGap(noGoAdvisories)
+	} else {
+		covered.goPackages = true
+	}
 	var fs []finding
 	for _, inv := range invs {
 		fs = append(fs, inv.match(db)...)

@@ -33,7 +33,8 @@
 // Outputs: critical, high, medium, low and total (exact counts), findings (most severe
 // first, at most 200 in 46 KiB, each with tool, rule, severity, title, location,
 // package, version, fixed, fingerprint), tools (those that ran), report (the digest of
-// a SARIF report with all findings).
+// a SARIF report with all findings), checked (whether the packages were looked up in a
+// vulnerability database), unchecked (why not, unless no tool was meant to).
 //
 // Severities: a score (security-severity, CVSS) of at least 9.0 is critical, 7.0 high,
 // 4.0 medium, and anything lower is low. An advisory gets the highest of its ratings.
@@ -124,9 +125,10 @@ func (h *handler) scan(ctx context.Context, job *workers.Job, in inputs) (map[st
 		return nil, err
 	}
 	var fs []finding
+	var covered coverage
 	for _, name := range tools {
 		job.Progress("scanning with " + name)
-		found, err := h.runTool(ctx, job, in, s, name, tools)
+		found, err := h.runTool(ctx, job, in, s, name, tools, &covered)
 		if err != nil {
 			return nil, err
 		}
@@ -144,7 +146,14 @@ func (h *handler) scan(ctx context.Context, job *workers.Job, in inputs) (map[st
 	if err != nil {
 		return nil, err
 	}
-	out["tools"] = tools
+	checked, reason, err := covered.result(s)
+	if err != nil {
+		return nil, err
+	}
+	out["tools"], out["checked"] = tools, checked
+	if reason != "" {
+		out["unchecked"] = reason
+	}
 	out["report"], err = storeReport(ctx, job, tools, fs)
 	return out, err
 }
@@ -279,10 +288,10 @@ func (in inputs) selectTools(s scanTarget) ([]string, error) {
 }
 
 // runTool runs one tool on every part of s that it can scan.
-func (h *handler) runTool(ctx context.Context, job *workers.Job, in inputs, s scanTarget, name string, tools []string) ([]finding, error) {
+func (h *handler) runTool(ctx context.Context, job *workers.Job, in inputs, s scanTarget, name string, tools []string, covered *coverage) ([]finding, error) {
 	switch name {
 	case builtin:
-		return h.checkBuiltin(job, in, s, tools)
+		return h.checkBuiltin(job, in, s, tools, covered)
 	case anySARIF.name:
 		path, err := resolveWithin(s.checkout, in.Sarif)
 		if err != nil {
@@ -319,5 +328,6 @@ func (h *handler) runTool(ctx context.Context, job *workers.Job, in inputs, s sc
 		}
 		all = append(all, fs...)
 	}
+	covered.addTool(a, s, all)
 	return all, nil
 }

@@ -52,6 +52,9 @@ func describeTaskResult(h decodedEvent) string {
 	case "test":
 		return fmt.Sprintf("%v passed, %v failed", out["passed"], out["failed"])
 	case "scan":
+		if out["checked"] != true {
+			return "vulnerabilities not checked"
+		}
 		return fmt.Sprintf("%v critical, %v high", out["critical"], out["high"])
 	case "deploy":
 		return fmt.Sprintf("%s is healthy at %v", shortDigest(out["artifact"]), out["url"])

@@ -210,7 +210,11 @@ func (a *App) approvalButtons(run *events.RunView, open *events.WaitReason, comm
 	target := approvalTarget{Run: run.ID, State: open.State, Content: open.Content}
 	reject := toJSON(target)
 	target.Comment = comment
-	confirm := slack.NewConfirmationBlockObject(plainText("Approve?"), plainText(truncate("Approve the changes shown in this message for "+run.Title+".", maxConfirmLength)), plainText("Approve"), plainText("Cancel"))
+	question := "Approve the changes shown in this message for " + run.Title + "."
+	if len(open.Warnings) > 0 { // first, so that a long title cannot push them out
+		question = render.Sentence(render.Paragraph(open.Warnings)) + " " + question
+	}
+	confirm := slack.NewConfirmationBlockObject(plainText("Approve?"), plainText(truncate(question, maxConfirmLength)), plainText("Approve"), plainText("Cancel"))
 	all := []slack.BlockElement{
 		slack.NewButtonBlockElement(actionApprove, toJSON(target), plainText("Approve")).WithStyle(slack.StylePrimary).WithConfirm(confirm),
 		slack.NewButtonBlockElement(actionReject, reject, plainText("Reject…")).WithStyle(slack.StyleDanger),
