@@ -180,15 +180,16 @@ type RunView struct {
 	Seats    []SeatView `json:"seats,omitempty"`
 	SeatsFor []string   `json:"seatsFor,omitempty"` // the environments that the pending approval applies to
 	// The following fields are set only in responses to run.get.
-	Inputs   map[string]any `json:"inputs,omitempty"`   // inputs by name
-	Path     []Step         `json:"path,omitempty"`     // the states that the run has visited
-	Tasks    []TaskView     `json:"tasks,omitempty"`    // the tasks of the current state
-	Waiting  []WaitReason   `json:"waiting,omitempty"`  // what the run is waiting for
-	Outputs  map[string]any `json:"outputs,omitempty"`  // outputs of the run, by name
-	Untold   []string       `json:"untold,omitempty"`   // notifications that were not delivered, each with its channel and the reason
-	Children []string       `json:"children,omitempty"` // IDs of the child runs
-	Ahead    []StateAhead   `json:"ahead,omitempty"`    // the states that follow if every state succeeds
-	Glass    []GlassView    `json:"glass,omitempty"`    // all emergency overrides that were used for the run
+	Inputs     map[string]any  `json:"inputs,omitempty"`     // inputs by name
+	Path       []Step          `json:"path,omitempty"`       // the states that the run has visited
+	Tasks      []TaskView      `json:"tasks,omitempty"`      // the tasks of the current state
+	Waiting    []WaitReason    `json:"waiting,omitempty"`    // what the run is waiting for
+	Outputs    map[string]any  `json:"outputs,omitempty"`    // outputs of the run, by name
+	Untold     []string        `json:"untold,omitempty"`     // notifications that were not delivered, each with its channel and the reason
+	Children   []string        `json:"children,omitempty"`   // IDs of the child runs
+	Signatures []SignatureView `json:"signatures,omitempty"` // the signatures and attestations of the run's artifacts
+	Ahead      []StateAhead    `json:"ahead,omitempty"`      // the states that follow if every state succeeds
+	Glass      []GlassView     `json:"glass,omitempty"`      // all emergency overrides that were used for the run
 	// Decisions are the decisions on the completed approvals and on the open one. They
 	// are also set in responses to run.why.
 	Decisions []DecisionView `json:"decisions,omitempty"`

@@ -22,6 +22,7 @@ func (k *docChecker) checkEnvironment(e *Environment) {
 	k.checkUniqueRuleNames("spec.require", e.Spec.Require)
 	k.checkWindows("spec.windows", e.Spec.Windows)
 	k.checkPromotion(e)
+	k.checkEnvironmentSigners(e)
 	if b := e.Spec.BreakGlass; b != nil {
 		for i, role := range b.Roles {
 			k.requireKnownName(indexPath("spec.breakGlass.roles", i), refRole, role, k.roleNames())
@@ -141,6 +142,8 @@ func (k *docChecker) checkUniqueRuleNames(path string, rules []*Rule) {
 // skipped if the catalog has no environments.
 func (k *docChecker) checkPolicy(p *Policy) {
 	k.checkUniqueRuleNames("spec.require", p.Spec.Require)
+	k.checkSigners(p.Spec.Signers)
+	k.warnUnusedSigners(p.Spec.Signers, p.Spec.Require, nil)
 	if len(k.catalog.Environments) > 0 {
 		k.warnUnmatchedPolicy(p)
 	}

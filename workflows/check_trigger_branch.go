@@ -17,7 +17,9 @@ var branchDefaultPattern = regexp.MustCompile(`\?branch\.orValue\(["']([^"']+)["
 // warnAnyBranch warns about a trigger for merges, pushes or CI runs that does not restrict
 // the branch.
 func (k *docChecker) warnAnyBranch(path string, t *Trigger) {
-	if !slices.ContainsFunc(branchEvents, func(prefix string) bool { return strings.HasPrefix(t.Event, prefix) || t.Event != "*" && Match(t.Event, prefix) }) {
+	if !slices.ContainsFunc(branchEvents, func(prefix string) bool {
+		return strings.HasPrefix(t.Event, prefix) || t.Event != "*" && Match(t.Event, prefix)
+	}) {
 		return
 	}
 	switch {

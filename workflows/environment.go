@@ -24,8 +24,9 @@ type EnvironmentSpec struct {
 	Lock         *Lock             `yaml:"lock" json:"lock,omitempty"`
 	Windows      *Windows          `yaml:"windows" json:"windows,omitempty"` // when runs may enter
 	Require      []*Rule           `yaml:"require" json:"require,omitempty" validate:"dive"`
-	PromotesFrom string            `yaml:"promotesFrom" json:"promotesFrom,omitempty"`    // accept only digests that succeeded in this environment; if there are several, this is the first and Promotion has all
-	Promotion    *Promotion        `yaml:"promotesFrom,whole" json:"promotion,omitempty"` // the long form of promotesFrom
+	Signers      []*Signer         `yaml:"signers" json:"signers,omitempty" validate:"dive"` // the keys whose signatures count in attestations
+	PromotesFrom string            `yaml:"promotesFrom" json:"promotesFrom,omitempty"`       // accept only digests that succeeded in this environment; if there are several, this is the first and Promotion has all
+	Promotion    *Promotion        `yaml:"promotesFrom,whole" json:"promotion,omitempty"`    // the long form of promotesFrom
 	BreakGlass   *BreakGlass       `yaml:"breakGlass" json:"breakGlass,omitempty"`
 	Rollback     *Rollback         `yaml:"rollback" json:"rollback,omitempty"` // who may roll back without waiting, or whether rollback is disabled
 }
@@ -167,6 +168,7 @@ type PolicySpec struct {
 	Labels       map[string]string `yaml:"labels" json:"labels,omitempty"`             // labels that the environment must have
 	Workflows    []string          `yaml:"workflows" json:"workflows,omitempty"`       // patterns with *
 	Require      []*Rule           `yaml:"require" json:"require" validate:"required,min=1,dive"`
+	Signers      []*Signer         `yaml:"signers" json:"signers,omitempty" validate:"dive"` // the only keys whose signatures count in attestations for these rules
 }
 
 // Matches reports whether the policy applies when the workflow enters environment e.

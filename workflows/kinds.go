@@ -27,7 +27,7 @@ func ShippedKinds() map[string]*TaskKind {
 				"image": "string?", "dockerfile": "string?", "base": "string?", "platforms": "list(string)?",
 				"buildArgs": "map(string)?", "stage": "string?", "buildSecrets": "map(string)?", "push": "bool?"},
 			Outputs: map[string]string{"image": "string?", "digest": "string", "size": "int", "durationMs": "int", "name": "string",
-				"commit": "string", "sbom": "string", "sbomComponents": "int"}},
+				"commit": "string", "sbom": "string", "sbomComponents": "int", "provenance": "string?"}},
 		"image": {Runs: events.RunsRepeatable,
 			Inputs: map[string]string{"image": "string", "platforms": "list(string)?", "repository": "string?", "commit": "string?", "branch": "string?",
 				"since": "string?", "running": "list(string)?"},

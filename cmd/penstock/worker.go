@@ -58,7 +58,7 @@ func (o *workerOptions) addFlags(cmd *cobra.Command) {
 
 func (a *app) workerCommand() *cobra.Command {
 	var o workerOptions
-	var kinds string
+	var kinds, signingKey string
 	cmd := &cobra.Command{
 		Use:   "worker",
 		Short: "Run tasks: build, image, test, scan, plan, deploy, run, sample, notify, command",
@@ -78,6 +78,14 @@ After SIGTERM, running tasks finish; a second SIGTERM stops it immediately.`,
 			if err != nil {
 				return err
 			}
+			if signingKey != "" {
+				if served["build"] == nil {
+					return usagef("--signing-key applies only to a worker that builds; add build to --kinds")
+				}
+				if served["build"], err = signingBuilder(signingKey); err != nil {
+					return err
+				}
+			}
 			o.planImplied = !slices.Contains(splitList(kinds), "plan") && served["deploy"] != nil
 			if served["deploy"] != nil || served["run"] != nil {
 				go a.monitorTargets(cmd.Context(), to)
@@ -89,8 +97,25 @@ After SIGTERM, running tasks finish; a second SIGTERM stops it immediately.`,
 	o.addFlags(cmd)
 	cmd.Flags().StringVar(&kinds, "kinds", "", "`KINDS` of tasks, separated by commas (default: all built-in kinds)")
 	cmd.Flags().StringVar(&o.targets, "targets", "", "`DIR` for the environments of the local deploy target (default: in the data directory in use)")
+	cmd.Flags().StringVar(&signingKey, "signing-key", "", "`FILE` with a private key that signs the provenance of builds; its password is in $COSIGN_PASSWORD")
 	cmd.AddCommand(a.workerExecCommand())
 	return cmd
+}
+
+// signingBuilder returns a build handler that signs with the private key in a file.
+func signingBuilder(file string) (workers.Handler, error) {
+	content, err := os.ReadFile(file)
+	if err != nil {
+		return nil, usagef("--signing-key: %v", err)
+	}
+	if content, err = events.Text(content); err != nil {
+		return nil, usagef("--signing-key: %s: %v", file, err)
+	}
+	key, err := build.LoadSigningKey(content, os.Getenv("COSIGN_PASSWORD"))
+	if err != nil {
+		return nil, usagef("--signing-key: cannot load %s: %v", file, err).withHint("use the cosign.key of cosign generate-key-pair, and set COSIGN_PASSWORD")
+	}
+	return build.New(build.Options{SigningKey: key}), nil
 }
 
 func (a *app) workerExecCommand() *cobra.Command {

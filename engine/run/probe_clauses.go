@@ -232,13 +232,23 @@ func (y *probeStep) requirementClauses(env string, votes []Decision) (clauses []
 			continue
 		}
 		for _, artifact := range y.artifactsToCheck(r) {
-			if failing := y.evalClause(c, r.Expression, r.Message, y.ruleScope(env, artifact, votes)); failing != nil {
+			if failing := y.evalClause(c, r.Expression, r.Message, y.ruleScope(r, artifact, votes)); failing != nil {
+				if r.ReadsAttestations() && len(y.signerOwners(env)) > 0 && y.lacksSignatureCheck(artifact) {
+					failing = unknownClause(c, "the run did not check the signatures of "+abbreviate(artifact)+" with these keys")
+				}
 				clauses = append(clauses, failing...)
 				break
 			}
 		}
 	}
 	return clauses
+}
+
+// lacksSignatureCheck reports whether an artifact may have a signature that the run could
+// not verify with the keys that it had.
+func (y *probeStep) lacksSignatureCheck(artifact string) bool {
+	found := y.signaturesOf(artifact)
+	return len(found) == 0 || slices.ContainsFunc(found, func(s events.Signature) bool { return s.Problem == events.SignatureUnknownKey })
 }
 
 // entryClauses evaluates the rules and the promotion requirement of an environment.

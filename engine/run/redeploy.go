@@ -166,6 +166,7 @@ func (x *step) startRedeploy(start *record.Start) (initial string, err error) {
 	s.Authors, s.AuthorsSet, s.AuthorsOf, s.Unsaid, s.People, s.Groups = from.Authors, from.AuthorsSet, from.AuthorsOf, from.Unsaid, from.People, from.Groups
 	s.Opener, s.Declared = from.Opener, from.Declared
 	s.Subject, s.Source, s.Built, s.Ancestry, s.Attested = from.Subject, from.Source, from.Built, from.Ancestry, from.Attested
+	s.Signatures = from.Signatures
 	if err := x.checkRollbackAllowed(); err != nil {
 		return "", fmt.Errorf("%s", err.Message)
 	}

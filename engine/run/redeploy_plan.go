@@ -29,7 +29,7 @@ func PrepareRedeploy(d Definitions, o Original, r record.Redeploy) (start record
 		w = d.original
 	}
 	inherited := State{Values: maps.Clone(s.Values), Reads: s.Reads, Authors: s.Authors, AuthorsSet: s.AuthorsSet, AuthorsOf: s.AuthorsOf, Unsaid: s.Unsaid, Opener: s.Opener, Declared: s.Declared,
-		People: maps.Clone(s.People), Groups: maps.Clone(s.Groups), Subject: s.Subject, Source: s.Source, Built: maps.Clone(s.Built), Ancestry: s.Ancestry, Attested: s.Attested}
+		People: maps.Clone(s.People), Groups: maps.Clone(s.Groups), Subject: s.Subject, Source: s.Source, Built: maps.Clone(s.Built), Ancestry: s.Ancestry, Attested: s.Attested, Signatures: s.Signatures}
 	given := s.Given
 	if earlier := s.Redeploy; earlier != nil {
 		r.Path, r.With, r.Guards = earlier.Path, earlier.With, earlier.Guards

@@ -68,20 +68,12 @@ func (x *step) environmentRules(envs []string) []envRule {
 
 // ruleScope returns the variables, other than run, that an environment's rules can
 // read for one artifact.
-func (x *step) ruleScope(env, artifact string, decisions []Decision) map[string]any {
+func (x *step) ruleScope(r envRule, artifact string, decisions []Decision) map[string]any {
 	scope := x.votesScope(decisions)
-	scope["env"] = x.envScope(env)
+	scope["env"] = x.envScope(r.env)
 	scope["artifact"] = x.artifactScope(artifact)
-	scope["attestations"] = x.attestationsScope()
+	scope["attestations"] = x.attestationsScope(artifact, x.trustedSigners(r.env, r.documentName()))
 	return scope
-}
-
-func (x *step) attestationsScope() []any {
-	list := []any{}
-	for _, a := range x.s.Attested {
-		list = append(list, workflows.Normal(a))
-	}
-	return list
 }
 
 // artifactScope returns the artifact variable for rules. Its source fields are
@@ -160,13 +152,14 @@ func (x *step) explainMissingValue(r envRule, artifact, err string) string {
 }
 
 // artifactsToCheck returns the artifacts for which a rule must be evaluated: all
-// that would be deployed if it reads artifact, and otherwise one.
+// that would be deployed if it reads artifact or their signatures, and otherwise one.
 func (x *step) artifactsToCheck(r envRule) []string {
 	artifacts := x.artifactsFor(r.env)
 	if len(artifacts) == 0 {
 		return []string{""}
 	}
-	if !slices.ContainsFunc(r.Expression.Program.Refs(), func(ref []string) bool { return ref[0] == "artifact" }) {
+	readsSignatures := r.ReadsAttestations() && len(x.signerOwners(r.env)) > 0
+	if !readsSignatures && !slices.ContainsFunc(r.Expression.Program.Refs(), func(ref []string) bool { return ref[0] == "artifact" }) {
 		return artifacts[:1]
 	}
 	return artifacts
@@ -183,7 +176,7 @@ func (x *step) evalEnvironmentRule(r envRule, decisions []Decision) (bool, strin
 }
 
 func (x *step) evalRuleForArtifact(r envRule, artifact string, decisions []Decision) (bool, string) {
-	scope := x.ruleScope(r.env, artifact, decisions)
+	scope := x.ruleScope(r, artifact, decisions)
 	ok, err := x.evalBool(r.definedIn, r.path, r.Expression, scope)
 	if err != nil && x.forQuery {
 		return false, fmt.Sprintf("cannot evaluate rule %q of %s", r.Name, r.ownerName()) + prefixIfSet(": ", x.explainMissingValue(r, artifact, err.Error()))
@@ -194,7 +187,7 @@ func (x *step) evalRuleForArtifact(r envRule, artifact string, decisions []Decis
 	if ok {
 		return true, ""
 	}
-	missing := x.renderMessage(r.Message, scope, fmt.Sprintf("rule %q requires %s", r.Name, r.Expression.Source))
+	missing := x.renderMessage(r.Message, scope, fmt.Sprintf("rule %q requires %s", r.Name, r.Expression.Source)) + prefixIfSet(": ", x.explainSignatures(r, artifact))
 	if !r.isEnvironmentOwned() {
 		missing += " (" + r.ownerName() + ")"
 	}

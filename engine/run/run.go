@@ -61,6 +61,7 @@
 //     describes those that cannot be evaluated.
 //   - why*.go explain what a run waits for, and wait_kind.go classifies it. view.go
 //     and brief.go build the API views, and verify.go audits records.
+//   - signatures.go decides which signatures and attestations are trusted.
 //   - probe.go and probe_clauses.go evaluate changed rules against recorded runs.
 package run
 

@@ -246,7 +246,7 @@ func GoesTo(d Definitions, s *State, environment string, now int64) []string {
 // inspectScope returns all variables that are normally available only in certain
 // positions.
 func (x *step) inspectScope(environment string) map[string]any {
-	extra := map[string]any{"state": x.s.At, "outcome": x.s.Outcome, "error": errorScope(x.s.Error), "labels": toAnyMap(x.s.Labels), "attestations": x.attestationsScope()}
+	extra := map[string]any{"state": x.s.At, "outcome": x.s.Outcome, "error": errorScope(x.s.Error), "labels": toAnyMap(x.s.Labels), "attestations": x.attestationsScope("", nil)}
 	var said []Decision
 	given := x.s.Given
 	if x.s.Open != nil {
@@ -264,6 +264,7 @@ func (x *step) inspectScope(environment string) map[string]any {
 		artifacts := x.artifactsFor(environment)
 		if extra["artifact"] = map[string]any{"digest": strings.Join(artifactDigests(artifacts), " ")}; len(artifacts) == 1 {
 			extra["artifact"] = x.artifactScope(artifacts[0])
+			extra["attestations"] = x.attestationsScope(artifacts[0], x.trustedSigners(environment, ""))
 		}
 	}
 	return extra

@@ -132,6 +132,7 @@ type State struct {
 	Rechecks     map[string][]string              `json:"rechecks,omitempty"`     // by environment: keys of the promotion checks that were repeated when its lock was granted
 	FailedChecks map[string][]string              `json:"failedChecks,omitempty"` // by environment: states that did not succeed after a deployment there
 	Preempted    map[string]*record.Preemption    `json:"preempted,omitempty"`    // by environment: the rollback that is waiting for this run's lock
+	Signatures   []events.Signature               `json:"signatures,omitempty"`   // what build and image tasks signed or found; never modified in place
 }
 
 // Visited is one visit to a state.

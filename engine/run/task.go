@@ -83,6 +83,7 @@ func (x *step) queueTask(t *Task) {
 		return
 	}
 	x.addLiveCommits(t, with)
+	x.addSignerKeys(t, with)
 	if x.blockDeployment(t) || x.blockMarkedRun(t) || !x.reserveTaskSpace(t, with) {
 		return
 	}
@@ -297,6 +298,7 @@ func (x *step) handleAttemptFinish(a *record.Attempt) {
 	x.recordFacts(t, r.Facts)
 	x.recordSource(t, r.Facts, outputs)
 	x.recordLabelCommit(t, r.Facts, outputs)
+	x.recordSignatures(t, r.Facts, outputs)
 	if why := x.unknownResultReason(t, r); why != "" {
 		x.abandonAttempt(t, why)
 		return

@@ -83,6 +83,7 @@ func Details(d Definitions, s *State, records, now int64) events.RunView {
 			Outcome: t.Outcome, Worker: t.Worker, Child: t.Child, StartedAt: timePtr(t.BeganAt), Error: t.Error})
 	}
 	v.Waiting, v.Untold, v.Glass = Why(d, s, now), s.undeliveredNotifications(now), overrideViews(d, s)
+	v.Signatures = (&step{d: d.For(s), s: s}).workflowSignatureViews()
 	return v
 }
 

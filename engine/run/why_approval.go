@@ -56,6 +56,7 @@ func (x *step) explainApproval(a *Approval) events.WaitReason {
 			x.addRolloutNotes(t, &r)
 		}
 	}
+	x.addSignatureNotes(a, &r)
 	if x.s.Back != "" {
 		r.Notes = append(r.Notes, render.Capitalize(x.s.Back))
 	}
@@ -134,10 +135,13 @@ func (x *step) explainEnvironmentRules(env string, decisions []Decision, include
 			continue
 		}
 		for _, artifact := range x.artifactsToCheck(er) {
-			scope := x.ruleScope(env, artifact, decisions)
+			scope := x.ruleScope(er, artifact, decisions)
 			r := x.explainCondition(er.Name, er.documentName(), er.Expression, scope, "approvals", "rejections")
 			if r.Value != true && r.Error == "" {
 				r.Missing = x.renderMessage(er.Message, scope, "")
+				if signatures := x.explainSignatures(er, artifact); signatures != "" {
+					r.Missing = strings.TrimPrefix(r.Missing+": "+signatures, ": ")
+				}
 			}
 			r.Error = cmp.Or(x.explainMissingValue(er, artifact, r.Error), r.Error)
 			rules = append(rules, r)

@@ -111,6 +111,9 @@ func (w *simulation) finishAttempt(t *taskAttempt, r events.Result) {
 		if of := w.spec.Facts; of.Branch != "" || of.Tag != "" {
 			r.Facts["branch"], r.Facts["tag"] = of.Branch, of.Tag
 		}
+		if signatures := w.scenarioSignatures(); signatures != nil {
+			r.Facts[events.FactSignatures] = signatures
+		}
 	}
 	if !w.factsSent[t.run] && !isNotificationTask(t.run, t.task) {
 		w.factsSent[t.run] = true

@@ -27,7 +27,8 @@
 // hash); durationMs (the command only); sbom (the digest of a CycloneDX 1.6
 // JSON document); and sbomComponents (the number of components it lists). An
 // image build also outputs image, as name@digest. The digest of an image that
-// is not pushed is its image ID.
+// is not pushed is its image ID. With a signing key, provenance is the digest of a
+// Sigstore bundle, and the fact signatures describes it.
 //
 // Facts: authors (email addresses, omitted if unknown; see gitsrc.Checkout),
 // commits (the number of new commits), history (the newest of them, as an
@@ -70,6 +71,8 @@ type Options struct {
 	// Grace is the time between asking a canceled command to exit and killing it;
 	// proc.DefaultGrace when 0.
 	Grace time.Duration
+	// SigningKey, if set, signs the SLSA provenance of every build.
+	SigningKey *SigningKey
 }
 
 // New returns the handler for kind "build".
@@ -106,6 +109,7 @@ func (h *handler) build(ctx context.Context, job *workers.Job) (outputs, facts m
 	if err != nil {
 		return nil, nil, err
 	}
+	started := time.Now()
 	job.Progress("fetching the source")
 	src, err := gitsrc.Clone(ctx, gitsrc.Request{Repository: in.Repository, Commit: in.Commit, Branch: in.Branch, Since: in.Since, Running: in.Running,
 		Ancestry: true, Dir: filepath.Join(job.Dir, "src"), Note: job.Note})
@@ -123,6 +127,11 @@ func (h *handler) build(ctx context.Context, job *workers.Job) (outputs, facts m
 	}
 	outputs["durationMs"] = took.Milliseconds()
 	outputs["commit"] = src.Commit
+	if h.SigningKey != nil {
+		if err := h.signProvenance(ctx, job, in, src, started, outputs, facts); err != nil {
+			return nil, facts, err
+		}
+	}
 	fmt.Fprintf(job.Note, "built %s of commit %s: %s, %d bytes\n", outputs["name"], src.Commit, outputs["digest"], outputs["size"])
 	return outputs, facts, nil
 }

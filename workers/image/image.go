@@ -18,7 +18,8 @@
 // Facts are the same as for kind "build" and describe the commit in the
 // repository. Anyone who can push an image can set its labels, so labels alone
 // prove nothing. Without a repository, the commit is reported as the unverified
-// fact labelCommit.
+// fact labelCommit. If the engine passes the keys of signers, the fact signatures lists
+// the image's signatures and attestations.
 //
 // Error codes: those of packages registry and gitsrc, bad_inputs and no_platform.
 package image
@@ -34,6 +35,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workers"
 	"github.com/penstock-cd/penstock/workers/gitsrc"
+	"github.com/penstock-cd/penstock/workers/internal/attest"
 	"github.com/penstock-cd/penstock/workers/internal/kind"
 	"github.com/penstock-cd/penstock/workers/internal/registry"
 )
@@ -53,6 +55,7 @@ type inputs struct {
 	Branch     string   `json:"branch"`
 	Since      string   `json:"since"`
 	Running    []string `json:"running"`
+	SignerKeys []string `json:"signerKeys"` // events.InputSignerKeys
 }
 
 // Do resolves an image.
@@ -86,8 +89,27 @@ func resolve(ctx context.Context, job *workers.Job) (outputs, facts map[string]a
 			outputs[output] = text
 		}
 	}
-	facts, err = sourceFacts(ctx, job, in, outputs)
+	if facts, err = sourceFacts(ctx, job, in, outputs); err != nil || len(in.SignerKeys) == 0 {
+		return outputs, facts, err
+	}
+	ref.Digest = found.Digest
+	facts[events.FactSignatures], err = verifySignatures(ctx, job, ref, in.SignerKeys)
 	return outputs, facts, err
+}
+
+// verifySignatures reports the signatures of an image. Missing or invalid ones do not
+// fail the task, because each environment decides what it requires.
+func verifySignatures(ctx context.Context, job *workers.Job, image registry.Reference, keys []string) ([]events.Signature, error) {
+	verifier, err := attest.NewVerifier(keys)
+	if err != nil {
+		return nil, kind.Fail(kind.BadInputs, "cannot use the key of a signer: %v", err)
+	}
+	job.Progress("verifying signatures")
+	signatures, err := verifier.Image(ctx, image)
+	for _, s := range signatures {
+		fmt.Fprintf(job.Note, "%s: %s\n", cmp.Or(s.Type, "signatures"), cmp.Or(s.Problem, "verified with key "+s.Key))
+	}
+	return signatures, err
 }
 
 // maxLabel is the maximum length in bytes of a reported label. A longer value

@@ -23,6 +23,7 @@ func (d *differ) diffEnvironment(a, b *workflows.Environment) {
 		d.diffField("secret "+k, a.Spec.Secrets[k], b.Spec.Secrets[k], neverWeakens)
 	}
 	d.diffRules(a.Spec.Require, b.Spec.Require)
+	d.diffSigners(a.Spec.Signers, b.Spec.Signers)
 	d.diffPromotion(a.Spec.Promotes(), b.Spec.Promotes())
 	d.diffWindows(a.Spec.Windows, b.Spec.Windows)
 	d.diffBreakGlass(a.Spec.BreakGlass, b.Spec.BreakGlass)
@@ -228,6 +229,7 @@ func (d *differ) diffRollback(a, b workflows.Rollback) {
 
 func (d *differ) diffPolicy(a, b *workflows.Policy) {
 	d.diffRules(a.Spec.Require, b.Spec.Require)
+	d.diffSigners(a.Spec.Signers, b.Spec.Signers)
 	var lost, won []string
 	for _, env := range unionKeys(environmentsByOriginalName(d.after), nil) {
 		x, y := d.before.Environments[env], d.after.Environments[env]

@@ -115,10 +115,11 @@ func (x *exporter) scanRecord(stored []byte) (children []string, err error) {
 	return children, nil
 }
 
-// findReports collects the digests in the task outputs whose names end in "report".
+// findReports collects the digests in the task outputs whose names end in "report",
+// and of signed provenance.
 func (x *exporter) findReports(outputs map[string]any) {
 	for name, v := range outputs {
-		if digest, ok := v.(string); ok && strings.HasSuffix(strings.ToLower(name), "report") && fullDigestPattern.MatchString(digest) {
+		if digest, ok := v.(string); ok && (strings.HasSuffix(strings.ToLower(name), "report") || name == "provenance") && fullDigestPattern.MatchString(digest) {
 			x.reports[digest] = true
 		}
 	}
