@@ -164,7 +164,7 @@ func (r *replay) outputs(version int64, state string) any {
 // Decoding is most of the cost, and most records only report on tasks. A false match
 // costs only time.
 type recordFilter struct {
-	gates   [][]byte // the events of these states name them
+	gates   []string // the states whose gates are evaluated
 	entries bool     // approvals and entries into environments are evaluated
 }
 
@@ -174,10 +174,7 @@ const maxSearchedEnvironments = 20
 
 func (r *replay) newRecordFilter() recordFilter {
 	c := r.rules.changeOf(r.workflow)
-	f := recordFilter{entries: r.rules.everywhere || c.labels || len(c.approvals) > 0 || len(r.rules.environments) > maxSearchedEnvironments}
-	for _, state := range c.gates {
-		f.gates = append(f.gates, []byte(`"state":"`+state+`"`))
-	}
+	f := recordFilter{gates: c.gates, entries: r.rules.everywhere || c.labels || len(c.approvals) > 0 || len(r.rules.environments) > maxSearchedEnvironments}
 	for _, name := range r.rules.environments {
 		quoted := []byte(name + `"`)
 		f.entries = f.entries || slices.ContainsFunc(r.records, func(data []byte) bool { return bytes.Contains(data, quoted) })
@@ -190,19 +187,28 @@ func (f recordFilter) matches(previous, data []byte) bool {
 	isWaiting := func(data []byte) bool {
 		return bytes.Contains(data, []byte(`"open":{`)) || bytes.Contains(data, []byte(`"s":"locked"`))
 	}
-	left := has(events.StateLeft)
-	if len(f.gates) > 0 && (has(events.GateEvaluated) || has(events.RunHeld) || has(`"paused":{`) ||
-		left && slices.ContainsFunc(f.gates, func(state []byte) bool { return bytes.Contains(data, state) })) {
+	switch {
+	case len(f.gates) > 0 && (f.leavesGate(data) || has(events.RunHeld) || has(`"paused":{`)): // a held or paused run evaluates its gate without leaving
 		return true
-	}
-	if !f.entries {
+	case !f.entries:
 		return false
-	}
-	if has(events.ApprovalClosed) || has(`"environment":{`) {
+	case has(events.ApprovalClosed), has(`"environment":{`): // a task with an environment
 		return true
+	case has(`"kind":"` + record.InAttemptStart + `"`), has(`"kind":"` + record.InSendAnswer + `"`): // these inputs change no rule's result
+		return has(events.StateLeft) && isWaiting(data)
 	}
-	isBookkeeping := !left && (has(`"kind":"`+record.InAttemptStart+`"`) || has(`"kind":"`+record.InSendAnswer+`"`))
-	return !isBookkeeping && (isWaiting(data) || isWaiting(previous))
+	return isWaiting(data) || isWaiting(previous)
+}
+
+// leavesGate reports whether a record has the event that one of the states was left.
+func (f recordFilter) leavesGate(data []byte) bool {
+	for _, event := range bytes.Split(data, []byte(events.StateLeft))[1:] {
+		_, rest, _ := bytes.Cut(event, []byte(`"state":"`))
+		if state, _, _ := bytes.Cut(rest, []byte(`"`)); slices.Contains(f.gates, string(state)) {
+			return true
+		}
+	}
+	return false
 }
 
 // addedStateClauses returns an unknown result for each changed gate or approval in a

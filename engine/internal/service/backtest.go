@@ -17,8 +17,17 @@ import (
 )
 
 // backtestPageTime is how long a page of a backtest takes new runs. It determines how
-// often a client can show progress.
-const backtestPageTime = time.Second
+// often a client can show progress. Each page decompresses some of the log again.
+const backtestPageTime = 3 * time.Second
+
+// backtestPageKey identifies a later page of a backtest, which reuses the rollbacks that
+// the page before it has loaded.
+type backtestPageKey struct {
+	from   int64
+	cursor string
+}
+
+const maxCachedBacktestPages = 16
 
 // backtestDefinitions compares changed definitions with the active ones on the next
 // runs of a period.
@@ -36,6 +45,7 @@ func (s *Service) backtestDefinitions(ctx context.Context, who Principal, req ev
 		return nil, err
 	}
 	history := &deploymentFacts{s: s, ctx: ctx, from: req.From, byDigest: map[string]map[string][]record.DeploymentEntry{}}
+	history.rolledBack, _ = s.backtestRollbacks.get(backtestPageKey{req.From.UnixMilli(), req.Cursor})
 	page, next, err := backtest.Page(ctx, backtest.Options{Active: preview.Active, Changed: preview.Changed, Reader: reader,
 		Workflow: req.Workflow, From: req.From, To: req.To, After: after,
 		Deadline: time.Now().Add(backtestPageTime), MaxBytes: int(min(1<<20, s.o.Broker.Engine.MaxPayload()/4)),
@@ -45,6 +55,7 @@ func (s *Service) backtestDefinitions(ctx context.Context, who Principal, req ev
 	}
 	if next > 0 {
 		page.Next = strconv.FormatUint(next, 10) + "@" + preview.Active.Digest
+		s.backtestRollbacks.put(backtestPageKey{req.From.UnixMilli(), page.Next}, history.rolledBack, 1, maxCachedBacktestPages)
 	}
 	if req.Cursor == "" {
 		page.Untested = truncateForEvent(backtest.Untested(preview.Active, preview.Changed, reader))

@@ -113,6 +113,7 @@ type Service struct {
 	ciIssuers          sync.Map // issuer URL → *ciIssuer
 	createdConsumers   sync.Map // set of [2]string{pool, kind}
 	lastAuditDay       sync.Map // [3]string{kind, name, verb} → date of the last note; see auditOncePerDay
+	backtestRollbacks  cache[backtestPageKey, map[string][]events.BacktestRollback]
 	reportOpenRuns     openRunCache
 	measuresCache      *measuresCache
 	searchTermCache    cache[string, searchTerms]              // keyed by run ID
