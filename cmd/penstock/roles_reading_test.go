@@ -130,6 +130,7 @@ var readRequests = []apiRequest{
 	{"flag.list", `{}`, "GET /v1/flags", "", "environment", "", "ENVIRONMENT", enforcedWithOwner(hasAnyPermission)},
 	{"flag.eval", `{"flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/eval", `{"environment":"ENVIRONMENT"}`, "environment", "", "", enforcedWithOwner(hasAnyPermission)},
 	{"measures.read", `{}`, "GET /v1/measures", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
+	{"definition.backtest", `{"to":"2020-01-02T00:00:00Z",` + backtestBody[1:], "POST /v1/backtest?since=2020-01-01&until=2020-01-02", backtestBody, "", "", "", enforcedWithOwner(hasAnyPermission)},
 	{"server.info", `{}`, "GET /v1/server", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
 	{"event.incoming", `{"limit":1}`, "GET /v1/incoming-events?limit=1", "", "", "", "", enforcedWithOwner(requiresAction("run.read"))},
 	{"event.show", `{"event":"latest"}`, "GET /v1/incoming-events/latest", "", "", "", "", enforcedWithOwner(requiresAction("run.read"))},
@@ -142,6 +143,9 @@ var readRequests = []apiRequest{
 	{"audit.report", `{"environment":"payroll-production","to":"BUILT"}`, "GET /v1/audit/report?environment=payroll-production&to=BUILT", "", "payroll", "", `"workflow":"payroll"`, canReadRun},
 	{"", "", "GET /metrics", "", "", "", "penstock_ready", func(*testCaller, resource) bool { return true }},
 }
+
+// backtestBody is a request for a backtest. Package engine tests which runs it covers.
+const backtestBody = `{"files":[{"name":"k.yaml","content":"{apiVersion: penstock/v1, kind: TaskKind, metadata: {name: unused}, spec: {runs: once}}"}]}`
 
 // enforcedWithOwner returns a rule that allows every user until the installation has
 // an owner, and applies may afterward.

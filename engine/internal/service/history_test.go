@@ -120,6 +120,13 @@ func TestHistory_IncludesRetryAndStop(t *testing.T) {
 	if r.Outcome != events.Succeeded {
 		t.Errorf("it ended %s", r.Outcome)
 	}
+	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); { // the history shows the stop before its run releases the lock
+		var list events.Environments
+		s.asAdmin(events.VerbEnvironments, struct{}{}, &list)
+		if !slices.ContainsFunc(list.Environments, func(e events.EnvironmentView) bool { return e.Name == "place" && e.Holder != "" }) {
+			break
+		}
+	}
 	stop.ID = "s2"
 	if a := s.request(s.admin, events.AdminSubject("admin", events.VerbEnvStop), stop); a.Code != events.CodeConflict || !strings.Contains(a.Reason, "nothing is deployed in place") {
 		t.Errorf("stopped again: %+v", a)
