@@ -48,9 +48,15 @@ const (
 
 // SignatureView is a Signature with the names under which its key is trusted.
 type SignatureView struct {
-	Signature
-	Signers []string `json:"signers,omitempty"` // such as "ci (Policy/signed)"
-	Summary string   `json:"summary"`           // the signature on one line, for display
+	Digest     string   `json:"digest"`               // the artifact that it is attached to
+	Type       string   `json:"type,omitempty"`       // signature, build, sbom, vulnerabilities or other
+	Key        string   `json:"key,omitempty"`        // fingerprint of the public key that verifies it
+	Problem    string   `json:"problem,omitempty"`    // why it proves nothing: unsigned, unknownKey, keyless, otherDigest or unreadable
+	Repository string   `json:"repository,omitempty"` // for build: the source repository in the provenance
+	Commit     string   `json:"commit,omitempty"`     // for build: the source commit in the provenance
+	Builder    string   `json:"builder,omitempty"`    // for build: the builder ID in the provenance
+	Signers    []string `json:"signers,omitempty"`    // such as "ci (Policy/signed)"
+	Summary    string   `json:"summary"`              // the signature on one line, for display
 }
 
 // KeyFingerprint returns the SHA-256 digest of a PEM public key, or "" if the text does

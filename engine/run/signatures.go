@@ -183,7 +183,7 @@ func describeSignature(s events.Signature, signer string) string {
 // trust.
 func (x *step) signatureViews(envs []string) (views []events.SignatureView) {
 	for _, s := range x.s.Signatures {
-		v := events.SignatureView{Signature: s}
+		v := events.SignatureView{Digest: s.Digest, Type: s.Type, Key: s.Key, Problem: s.Problem, Repository: s.Repository, Commit: s.Commit, Builder: s.Builder}
 		for _, env := range envs {
 			for _, owner := range x.signerOwners(env) {
 				if name := signerOf(s, owner.signers); name != "" && !slices.Contains(v.Signers, name+" ("+owner.document+")") {
