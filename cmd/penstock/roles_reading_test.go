@@ -128,7 +128,7 @@ var readRequests = []apiRequest{
 	{"environment.output", `{"environment":"ENVIRONMENT"}`, "GET /v1/environments/ENVIRONMENT/output", "", "environment", "", "", forDeployingWorkflow(canReadRun)},
 	{"environment.instances", `{"environment":"ENVIRONMENT"}`, "GET /v1/instances?environment=ENVIRONMENT", "", "environment", "", "127.0.0.1:20417", forDeployingWorkflow(canReadRun)},
 	{"flag.list", `{}`, "GET /v1/flags", "", "environment", "", "ENVIRONMENT", enforcedWithOwner(hasAnyPermission)},
-	{"flag.eval", `{"flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/eval", `{"environment":"ENVIRONMENT"}`, "environment", "", "", enforcedWithOwner(hasAnyPermission)},
+	{"flag.eval", `{"flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/eval", `{"environment":"ENVIRONMENT"}`, "environment", "", "", enforcedWithOwner(canReadFlag)},
 	{"measures.read", `{}`, "GET /v1/measures", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
 	{"definition.backtest", `{"to":"2020-01-02T00:00:00Z",` + backtestBody[1:], "POST /v1/backtest?since=2020-01-01&until=2020-01-02", backtestBody, "", "", "", enforcedWithOwner(hasAnyPermission)},
 	{"server.info", `{}`, "GET /v1/server", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
@@ -175,6 +175,12 @@ func canReadEnvironmentConfig(p *testCaller, t resource) bool {
 		}
 	}
 	return requiresAction("run.read")(p, t) || requiresAction("definitions.apply")(p, resource{document: "Environment/" + t.environment})
+}
+
+// canReadFlag reports whether p can read or apply the definition of the flag.
+func canReadFlag(p *testCaller, _ resource) bool {
+	flag := resource{document: "Flag/banner"}
+	return requiresAction("run.read")(p, flag) || requiresAction("definitions.apply")(p, flag)
 }
 
 // canReadRoles requires unrestricted run.read. A user who can apply Roles either has

@@ -17,7 +17,8 @@ func TestPermissions_CoverEveryRoute(t *testing.T) {
 	covered := map[string]bool{}
 	for _, r := range allRequests {
 		route, _, _ := strings.Cut(r.route, "?")
-		covered[strings.NewReplacer("Workflow/WORKFLOW", "{kind}/{name}", "WORKFLOW", "{workflow}", "RUN", "{run}", "ENVIRONMENT", "{environment}", "connections/none", "connections/{name}", "flags/banner", "flags/{flag}").Replace(route)] = true
+		covered[strings.NewReplacer("Workflow/WORKFLOW", "{kind}/{name}", "WORKFLOW", "{workflow}", "RUN", "{run}", "ENVIRONMENT", "{environment}", "connections/none", "connections/{name}", "flags/banner", "flags/{flag}",
+			"incoming-events/latest", "incoming-events/{event}").Replace(route)] = true
 	}
 	for path, methods := range doc.Paths {
 		for method := range methods {
