@@ -56,7 +56,7 @@ func TestCIImage_StartsRun(t *testing.T) {
 		commit := lines[len(lines)-1]
 		image := host + "/shop:" + commit
 		digest := pushImage(t, image, map[string]string{"org.opencontainers.image.revision": commit})
-		d.runScript(fmt.Sprintf("docker() { :; }\nexport PENSTOCK_HTTP=%s PENSTOCK_TOKEN=%s IMAGE=%s %s=%s\n%s",
+		d.runScript(fmt.Sprintf("docker() { :; }\nexport GITHUB_REF_NAME=main CI_COMMIT_BRANCH=main BRANCH_NAME=main PENSTOCK_HTTP=%s PENSTOCK_TOKEN=%s IMAGE=%s %s=%s\n%s",
 			secrets[len(secrets)-2], secrets[len(secrets)-1], image, job[0], commit, here.Replace(job[1])))
 		asked := d.waitForEvent("approval.requested", i+1)
 		shown := d.runScript("penstock why " + asked.Run + " -o json | jq -c '.waiting[0].bound'")

@@ -91,7 +91,8 @@ func TestInit_DeploysDockerfileProject(t *testing.T) {
 		t.Fatalf("init did not print two URLs:\n%s", printed)
 	}
 	staging, production := urls[0], urls[1]
-	run(`sed -i -E 's/# (secrets|env|buildArgs):/\1:/' penstock/*.yaml
+	run(`sed -i -E 's/# (secretEnv|env):/\1:/' penstock/environments.yaml
+sed -i 's/push: false/&, buildArgs: {REVISION: "${{ inputs.commit }}"}/' penstock/release.yaml
 sed -i 's/^      port: .*unless you set bind$/&\n      bind: 127.0.0.1/' penstock/environments.yaml
 penstock apply -f penstock`)
 	d.startScript("STAGING_DATABASE_URL=staging-db PRODUCTION_DATABASE_URL=production-db penstock worker")

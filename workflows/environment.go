@@ -18,9 +18,10 @@ type Environment struct {
 
 // EnvironmentSpec is the body of an Environment.
 type EnvironmentSpec struct {
-	Target       map[string]any    `yaml:"target" json:"target,omitempty"`   // a single key, which names the kind of target: {local: {…}}
-	Config       map[string]any    `yaml:"config" json:"config,omitempty"`   // settings that expressions read as env.config
-	Secrets      map[string]string `yaml:"secrets" json:"secrets,omitempty"` // references to secrets, resolved by the worker
+	Target       map[string]any    `yaml:"target" json:"target,omitempty"`       // a single key, which names the kind of target: {local: {…}}
+	Config       map[string]any    `yaml:"config" json:"config,omitempty"`       // settings that expressions read as env.config
+	Secrets      map[string]string `yaml:"secrets" json:"secrets,omitempty"`     // references to secrets, resolved by the worker
+	SecretEnv    map[string]string `yaml:"secretEnv" json:"secretEnv,omitempty"` // variable → reference to a secret; every deployment gets these variables, without listing them in the workflow
 	Lock         *Lock             `yaml:"lock" json:"lock,omitempty"`
 	Windows      *Windows          `yaml:"windows" json:"windows,omitempty"` // when runs may enter
 	Require      []*Rule           `yaml:"require" json:"require,omitempty" validate:"dive"`

@@ -125,11 +125,7 @@ func (x *expander) expandActivity(path string, a *Activity) {
 		x.setKeys(path, Pair{"pool", "default", "default"})
 	}
 	if a.Outputs == nil && kind != nil && len(kind.Spec.Outputs) > 0 {
-		var outputs []Pair
-		for _, name := range sortedKeys(kind.Spec.Outputs) {
-			outputs = append(outputs, Pair{Key: name, Value: kind.Spec.Outputs[name]})
-		}
-		x.setKeys(path, Pair{"outputs", outputs, "all outputs of task kind " + a.Task})
+		x.expandOutputs(path, kind)
 	}
 	switch {
 	case a.Retry == nil:
@@ -150,6 +146,24 @@ func (x *expander) expandActivity(path string, a *Activity) {
 	if a.Timeout == 0 {
 		x.addComment(path, "no timeout: an attempt can run forever")
 	}
+}
+
+// expandOutputs lists the outputs of a task's kind. If any is optional, it uses a comment,
+// because a task fails without an output that the key outputs lists.
+func (x *expander) expandOutputs(path string, kind *TaskKind) {
+	var outputs []Pair
+	var described []string
+	hasOptional := false
+	for _, name := range sortedKeys(kind.Spec.Outputs) {
+		declared := kind.Spec.Outputs[name]
+		outputs, described = append(outputs, Pair{Key: name, Value: declared}), append(described, name+": "+declared)
+		hasOptional = hasOptional || strings.HasSuffix(declared, "?")
+	}
+	if hasOptional {
+		x.addComment(path, "outputs: {"+strings.Join(described, ", ")+"}")
+		return
+	}
+	x.setKeys(path, Pair{"outputs", outputs, "all outputs of task kind " + kind.Metadata.Name})
 }
 
 // expandBackoff adds the default backoff settings.

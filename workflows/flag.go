@@ -84,7 +84,7 @@ func (c *Catalog) Environment(name string) *Environment {
 	}
 	place := *e
 	place.Spec.Target = map[string]any{"flag": map[string]any{"name": flag}}
-	place.Spec.Secrets = nil
+	place.Spec.Secrets, place.Spec.SecretEnv = nil, nil
 	if p := e.Spec.Promotes(); p != nil {
 		from := *p
 		from.Environments = nil

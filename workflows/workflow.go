@@ -101,6 +101,8 @@ type WorkflowTemplate struct {
 
 // WorkflowSpec is the body of a Workflow.
 type WorkflowSpec struct {
+	WorkflowShorthand `yaml:",inline"`
+
 	Extends     string             `yaml:"extends" json:"extends,omitempty"`                 // a WorkflowTemplate that this spec overrides: mappings are merged, other values are replaced, and null removes a key
 	Title       *Data              `yaml:"title" json:"title,omitempty"`                     // display name of a run; default: the workflow name and the run ID
 	Inputs      map[string]*Input  `yaml:"inputs" json:"inputs,omitempty" validate:"dive"`   // typed inputs, which expressions read as inputs.NAME
@@ -140,6 +142,8 @@ type Trigger struct {
 	When     *Expr            `yaml:"when" json:"when,omitempty"`         // CEL over event
 	Inputs   map[string]*Data `yaml:"inputs" json:"inputs,omitempty"`     // data over event
 	Command  string           `yaml:"command" json:"command,omitempty"`   // for comment events: a command such as /deploy, which starts a run only if the commenter has run.start
+
+	TriggerShorthand `yaml:",inline"`
 }
 
 // Schedule is a recurring time.

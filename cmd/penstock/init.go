@@ -35,12 +35,14 @@ const initFolder = "penstock"
 // Files in initFolder that must match each other.
 const (
 	workflowFile     = "release.yaml"
+	commandsFile     = "commands.yaml"
 	environmentsFile = "environments.yaml"
 )
 
 // initFiles lists the files that init writes, with their templates.
 var initFiles = []struct{ name, template string }{
 	{workflowFile, "release.yaml.tmpl"},
+	{commandsFile, "commands.yaml.tmpl"},
 	{environmentsFile, "environments.yaml.tmpl"},
 	{"roles.yaml", "roles.yaml.tmpl"},
 	{"release_test.yaml", "scenario.yaml.tmpl"},
@@ -256,10 +258,10 @@ func (a *app) printProjectWarnings(p project) {
 	case p.Sort != "plain" && !p.Commits:
 		a.printNote("note: %s has no Git commits yet; builds require a commit", p.Repository)
 	case p.Sort != "plain" && p.Unpushed:
-		a.printNote("note: builds fetch from %s, which does not have your latest commit; push it, or run with --input repository=$PWD", p.Repository)
+		a.printNote("note: builds fetch from %s, which does not have your latest commit; push it first", p.Repository)
 	}
 	if p.Sort != "plain" && p.UnusableRemote != "" {
-		a.printNote("note: the remote %s does not use https or ssh, so the workflow builds from %s, which only a local worker can read; set the input repository to an https or ssh URL", stripControlChars(p.UnusableRemote), p.Repository)
+		a.printNote("note: the remote %s does not use https or ssh, so the workflow builds from %s, which only a local worker can read; set repository in release.yaml to an https or ssh URL", stripControlChars(p.UnusableRemote), p.Repository)
 	}
 	if p.Sort == "node" && !p.Starts && p.Image == "" {
 		a.printNote("note: package.json has no \"start\" script, but deployments run npm start")
@@ -287,7 +289,11 @@ func writeInitFiles(dir string, p project) (wrote, skipped []string, err error) 
 		return nil, nil, err
 	}
 	var files []library.File
+	existing := existingWorkflow(filepath.Dir(dir))
 	for _, f := range initFiles {
+		if f.name == commandsFile && (!p.HasScripts() || existing != nil && existing.Spec.Extends != p.Name+"-commands") {
+			continue // no workflow would use it
+		}
 		var b bytes.Buffer
 		if err := tmpl.ExecuteTemplate(&b, f.template, p); err != nil {
 			return nil, nil, err

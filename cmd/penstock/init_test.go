@@ -1,11 +1,13 @@
 package main
 
 import (
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -35,6 +37,48 @@ func TestInit_WarnsWhenDockerIsUnreachable(t *testing.T) {
 		if got.code != exitOK || strings.Contains(got.stderr, "cannot reach Docker") != c.warns || strings.Contains(got.stderr, "--image") {
 			t.Errorf("%s at %s: exit %d: %s", c.file, c.host, got.code, got.stderr)
 		}
+	}
+}
+
+// The workflow is short, and its expanded form passes the same scenario.
+func TestInit_WorkflowIsShort(t *testing.T) {
+	t.Setenv("DOCKER_HOST", "unix://"+filepath.Join(t.TempDir(), "no.sock"))
+	for _, files := range []string{"go.mod main.go", "go.mod main.go Dockerfile", "package.json", "package.json Dockerfile", "Dockerfile",
+		"app.py conftest.py tests/test_app.py", "pom.xml src/test/A.java", "build.gradle", "index.html", "README"} {
+		t.Run(files, func(t *testing.T) {
+			dir := t.TempDir()
+			write := func(name, text string) {
+				if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, []byte(text), 0o600)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			succeed := func(args ...string) string {
+				got := runCLI(t, args...)
+				if got.code != exitOK {
+					t.Fatalf("%v: %+v", args, got)
+				}
+				return got.out
+			}
+			for name := range strings.FieldsSeq(files) {
+				write(filepath.Join(dir, name), "package main\n")
+			}
+			succeed("init", dir, "--name", "shop")
+			folder, long := filepath.Join(dir, initFolder), filepath.Join(dir, "long")
+			lines := slices.Collect(strings.Lines(dirReader(folder).readText(workflowFile)))
+			if len(lines) > 30 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 110 && !strings.Contains(line, filepath.Base(dir)) }) {
+				t.Errorf("the workflow has %d lines, or a long one:\n%s", len(lines), strings.Join(lines, ""))
+			}
+			if out := succeed("check", folder); strings.Contains(out, "warning") {
+				t.Error(out)
+			}
+			if err := os.CopyFS(long, os.DirFS(folder)); err != nil {
+				t.Fatal(err)
+			}
+			write(filepath.Join(long, workflowFile), succeed("show", folder, "--expanded"))
+			for _, definitions := range []string{folder, long} {
+				succeed("test", definitions)
+			}
+		})
 	}
 }
 

@@ -30,7 +30,6 @@ type project struct {
 	Folder     string // output directory, as the user would type it
 	Repository string // URL or absolute path that builds fetch from
 	ID         string // repository ID in the Git provider's events
-	Branch     string // branch that changes are merged into
 	Directory  string // project path in the repository; empty for the root
 	User       string
 	Identity   string
@@ -75,6 +74,31 @@ func (p project) Artifact() string {
 	return "digest"
 }
 
+// HasBuildScript reports whether a shell script builds the project.
+func (p project) HasBuildScript() bool { return p.Sort != "plain" && p.Sort != "go" && p.Image == "" }
+
+// HasTestScript reports whether a shell script tests the project.
+func (p project) HasTestScript() bool { return p.Tests != "" }
+
+// HasScripts reports whether the project needs commandsFile.
+func (p project) HasScripts() bool { return p.HasBuildScript() || p.HasTestScript() }
+
+// BuildInputs returns the inputs of the build task, other than a script, as the entries
+// of a YAML flow mapping.
+func (p project) BuildInputs() string {
+	var entries []string
+	if p.Image != "" {
+		entries = append(entries, "image: "+quoteYAML(p.Image))
+	}
+	if p.LocalImage {
+		entries = append(entries, "push: false")
+	}
+	if p.Directory != "" {
+		entries = append(entries, "directory: "+quoteYAML(p.Directory))
+	}
+	return strings.Join(entries, ", ")
+}
+
 // detectProject inspects dir to determine the project's type, repository and Git
 // user.
 func detectProject(dir, name string) (project, error) {
@@ -107,12 +131,13 @@ func detectProject(dir, name string) (project, error) {
 // existingWorkflow returns the workflow that an earlier init wrote for the project in
 // dir, or nil.
 func existingWorkflow(dir string) *workflows.Workflow {
-	file := filepath.Join(dir, initFolder, workflowFile)
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil
+	var files []parse.File
+	for _, name := range []string{workflowFile, commandsFile} {
+		if text, err := os.ReadFile(filepath.Join(dir, initFolder, name)); err == nil {
+			files = append(files, parse.File{Name: name, Content: text})
+		}
 	}
-	set, _ := parse.Look([]parse.File{{Name: file, Content: text}})
+	set, _ := parse.Look(files)
 	for _, w := range set.Catalog().Workflows {
 		return w
 	}
@@ -269,7 +294,7 @@ func isMainPackage(dir string) bool {
 // detectRepository fills in the Git repository that contains dir. If there is none,
 // it uses dir itself.
 func (p *project) detectRepository(dir, abs string) {
-	p.Repository, p.ID, p.Branch = abs, filepath.Base(abs), "main"
+	p.Repository = abs
 	top, gitErr := runGit(dir, "rev-parse", "--show-toplevel")
 	if top == "" {
 		if !strings.Contains(gitErr, "not a git repository") {
@@ -277,10 +302,8 @@ func (p *project) detectRepository(dir, abs string) {
 		}
 		return
 	}
-	p.Repository, p.ID = filepath.FromSlash(top), filepath.Base(top)
+	p.Repository = filepath.FromSlash(top)
 	p.Directory = strings.TrimSuffix(gitOutput(dir, "rev-parse", "--show-prefix"), "/")
-	head := strings.TrimPrefix(gitOutput(dir, "symbolic-ref", "--quiet", "--short", "refs/remotes/origin/HEAD"), "origin/")
-	p.Branch = cmp.Or(head, gitOutput(dir, "symbolic-ref", "--quiet", "--short", "HEAD"), p.Branch)
 	p.Commits = gitOutput(dir, "rev-parse", "--verify", "--quiet", "HEAD") != ""
 	origin := gitOutput(dir, "remote", "get-url", "origin")
 	if u, err := url.Parse(origin); err == nil && u.Host != "" && !isBuildableURL(u) {

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/penstock-cd/penstock/engine/record"
@@ -73,6 +74,9 @@ func (x *step) taskEnvironment(t *Task, name string, secrets []string) *events.T
 		}
 	}
 	te := &events.TaskEnvironment{Name: name, Target: p.Target, Config: p.Config}
+	if kind := x.d.Kinds[t.Kind]; t.Kind == "deploy" || kind.IsBuiltinRun() || kind.IsBuiltinPlan() { // the kinds that use the target's env
+		te.Secrets = maps.Clone(p.SecretEnv)
+	}
 	for _, s := range secrets {
 		if te.Secrets == nil {
 			te.Secrets = map[string]string{}
@@ -90,6 +94,9 @@ func newEnvironmentSnapshot(env *workflows.Environment, secrets []string) *Place
 	p := &Place{}
 	if env == nil {
 		return p
+	}
+	if len(env.Spec.SecretEnv) > 0 {
+		p.SecretEnv = maps.Clone(env.Spec.SecretEnv)
 	}
 	if env.Spec.Target != nil {
 		p.Target = record.Values(workflows.Normal(env.Spec.Target).(map[string]any))

@@ -222,6 +222,8 @@ type Place struct {
 	Target  record.Values     `json:"target,omitempty"`
 	Config  record.Values     `json:"config,omitempty"`
 	Secrets map[string]string `json:"secrets,omitempty"` // secret references by name, limited to those that the task requested
+
+	SecretEnv map[string]string `json:"secretEnv,omitempty"` // references to the secrets that the application gets without a request
 }
 
 // Key is the status of a run's concurrency key.

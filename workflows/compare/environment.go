@@ -22,6 +22,7 @@ func (d *differ) diffEnvironment(a, b *workflows.Environment) {
 	for _, k := range unionKeys(a.Spec.Secrets, b.Spec.Secrets) {
 		d.diffField("secret "+k, a.Spec.Secrets[k], b.Spec.Secrets[k], neverWeakens)
 	}
+	d.diffSet(unionKeys(a.Spec.SecretEnv, nil), unionKeys(b.Spec.SecretEnv, nil), weakeningFormat("every deployment receives secret %s"), neutralFormat("deployments no longer receive secret %s automatically"))
 	d.diffRules(a.Spec.Require, b.Spec.Require)
 	d.diffSigners(a.Spec.Signers, b.Spec.Signers)
 	d.diffPromotion(a.Spec.Promotes(), b.Spec.Promotes())

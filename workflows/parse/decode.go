@@ -32,6 +32,7 @@ type decoder struct {
 	dataNodes   map[*workflows.Data]*yaml.Node
 
 	suggestedKeys map[string]string // by the path of an unknown key: the key that was probably meant
+	invalidPaths  []string          // paths whose shorthand could not be expanded, which is already reported
 
 	visited       int
 	aliases       int
@@ -55,6 +56,7 @@ var (
 	answersType         = reflect.TypeFor[[]*workflows.TaskAnswer]()
 	quietType           = reflect.TypeFor[[]*workflows.Quiet]()
 	metricsType         = reflect.TypeFor[[]*workflows.Metric]()
+	patternsType        = reflect.TypeFor[workflows.Patterns]()
 	textUnmarshalerType = reflect.TypeFor[encoding.TextUnmarshaler]()
 	anyType             = reflect.TypeFor[any]()
 )
@@ -305,7 +307,7 @@ func (d *decoder) decodeSequence(at, n *yaml.Node, v reflect.Value, path string)
 	case n.Kind == yaml.SequenceNode:
 	case isNull(n):
 		return
-	case n.Kind == yaml.MappingNode && allowsBareElement(v.Type()):
+	case n.Kind == yaml.MappingNode && allowsBareElement(v.Type()), n.Kind == yaml.ScalarNode && v.Type() == patternsType:
 		items = []*yaml.Node{n}
 	case v.Type() == metricsType && n.Kind == yaml.ScalarNode && n.Value == "auto":
 		items = autoMetrics(at)

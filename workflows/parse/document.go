@@ -64,7 +64,7 @@ func decodeDocument(src *source, from File, templates ...*source) *documentUnit 
 		u.dec.problems = append(u.dec.problems, *problem)
 		return u
 	}
-	u.decode(root)
+	u.decode(u.dec.expandShorthand(root))
 	return u
 }
 
@@ -169,6 +169,9 @@ func (u *documentUnit) decode(root *yaml.Node) {
 		return
 	}
 	d.decodeValue(body, reflect.ValueOf(u.value).Elem(), "")
+	if e, ok := u.value.(*workflows.Environment); ok {
+		d.expandSecretEnv(&e.Spec)
+	}
 	_, m, origin := workflows.Head(u.value)
 	u.doc.Kind, u.doc.Name, u.doc.Formerly = kind.Value, m.Name, m.Formerly
 	if at, ok := d.nodesByPath["metadata.formerly"]; ok && u.doc.Kind != workflows.KindEnvironment {
@@ -243,6 +246,9 @@ func splitEnvelope(root *yaml.Node) (version, kind, body *yaml.Node) {
 // from a decoding error.
 func (u *documentUnit) locateProblems(problems []workflows.Problem) []workflows.Problem {
 	known := map[string]bool{}
+	for _, path := range u.dec.invalidPaths {
+		known[path] = true
+	}
 	for _, p := range u.dec.problems {
 		if !p.Warning {
 			known[p.Path] = true

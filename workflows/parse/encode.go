@@ -224,6 +224,7 @@ func annotate(doc Document, under []*source, edits []workflows.Edit) ([]byte, er
 	for _, e := range edits {
 		u.applyEdit(e)
 	}
+	useBlockStyleAroundComments(root)
 	text, err := marshalYAML(root)
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %w", doc.Kind, doc.Name, err)

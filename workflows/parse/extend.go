@@ -88,6 +88,7 @@ func (c *templateChains) sourcesOf(w *workflows.Workflow) []*source {
 		merged = c.merged[key]
 		src := *c.texts[name] // copied, because a source is not safe for concurrent use
 		src.merged, under[i] = merged, &src
+		src.extendsAnother = c.catalog.Templates[name].Spec.Extends != ""
 	}
 	return under
 }
@@ -248,7 +249,11 @@ func (p *patcher) merge(base, patch *yaml.Node, depth int) *yaml.Node {
 		case isNull(value):
 			out.Content[j], out.Content[j+1] = nil, nil
 		default:
-			out.Content[j], out.Content[j+1] = key, p.merge(out.Content[j+1], value, depth+1)
+			merged := p.merge(out.Content[j+1], value, depth+1)
+			if depth == 0 && key.Value == "steps" {
+				merged = orderSteps(merged, resolveAlias(out.Content[j+1]), resolveAlias(value))
+			}
+			out.Content[j], out.Content[j+1] = key, merged
 		}
 		delete(at, key.Value) // a duplicate of this key is then appended instead of merged, so that the decoder reports it
 	}

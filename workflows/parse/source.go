@@ -24,6 +24,8 @@ type source struct {
 	// merged returns the spec of a template, merged with those that follow it in a
 	// document's templates. It is set only for the elements of templates.
 	merged func() mergedSpec
+	// extendsAnother is set for an element of templates that has extends itself.
+	extendsAnother bool
 
 	// The last result of byteColumn, cached because calls go from left to right and a
 	// file can be one long line.

@@ -71,7 +71,7 @@ func documentKindAndName(d events.DefinitionText) (kind, name string) {
 // text, and reports whether it succeeded.
 func redactConfiguration(d *events.DefinitionText) bool {
 	text, err := parse.Annotate(parse.Document{Kind: workflows.KindEnvironment, Name: d.Name, Source: []byte(d.Text)},
-		[]workflows.Edit{{Path: "spec", Drop: []string{"target", "config", "secrets"},
+		[]workflows.Edit{{Path: "spec", Drop: []string{"target", "config", "secrets", "secretEnv"},
 			Above: []string{"target, config and secrets are visible only to users who may read runs that deploy here"}}})
 	if err != nil {
 		return false

@@ -76,7 +76,7 @@ func (g *generator) typeSchema(t reflect.Type) object {
 		return object{}
 	case reflect.TypeFor[workflows.Duration]():
 		return object{"type": []string{"string", "number"}, "pattern": `^(0|([0-9]+d)?([0-9]*\.?[0-9]+(ns|us|µs|ms|s|m|h))*)$`}
-	case reflect.TypeFor[[]*workflows.TaskAnswer](), reflect.TypeFor[[]*workflows.Quiet]():
+	case reflect.TypeFor[[]*workflows.TaskAnswer](), reflect.TypeFor[[]*workflows.Quiet](), reflect.TypeFor[workflows.Patterns]():
 		one := g.typeSchema(t.Elem())
 		return object{"anyOf": []any{one, object{"type": "array", "items": one}}}
 	case reflect.TypeFor[[]*workflows.Metric]():
@@ -120,6 +120,10 @@ func (g *generator) structSchema(t reflect.Type) object {
 	}
 	if len(required) > 0 && !g.partial {
 		s["required"] = required
+	}
+	if t == reflect.TypeFor[workflows.WorkflowSpec]() && !g.partial { // steps imply both required keys
+		s["if"], s["else"] = object{"required": []string{"steps"}}, object{"required": required}
+		delete(s, "required")
 	}
 	if t == reflect.TypeFor[workflows.Metric]() && !g.partial {
 		s["if"], s["else"] = object{"required": []string{"compare"}}, object{"required": []string{"query", "every", "pass"}}
