@@ -28,7 +28,7 @@ spec:
 apiVersion: penstock/v1
 kind: Environment
 metadata: {name: production}
-spec: {target: {own: {}}}
+spec: {target: {own: {}}, customTarget: true}
 ---
 apiVersion: penstock/v1
 kind: Channel

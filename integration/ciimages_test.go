@@ -22,7 +22,7 @@ const releaseDefinitions = `
 apiVersion: penstock/v1
 kind: Environment
 metadata: {name: production}
-spec: {target: {own: {}}}
+spec: {target: {own: {}}, customTarget: true}
 ---
 apiVersion: penstock/v1
 kind: Roles

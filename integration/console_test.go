@@ -304,8 +304,9 @@ func TestConsole_StartWatchAndApproveRun(t *testing.T) {
 
 // twoPersonDefinitions is deployDefinitions with an environment that requires a
 // second user's approval.
-var twoPersonDefinitions = strings.NewReplacer("  initial:", "  title: 'version ${{ inputs.artifact }}'\n  initial:", "{target: {own: {}}}", `
+var twoPersonDefinitions = strings.NewReplacer("  initial:", "  title: 'version ${{ inputs.artifact }}'\n  initial:", "{target: {own: {}}, customTarget: true}", `
   target: {own: {}}
+  customTarget: true
   require: [{name: four eyes, expression: 'approvals.exists(a, a.user != run.requestedBy)', message: somebody else must approve}]
 ---
 apiVersion: penstock/v1

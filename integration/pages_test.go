@@ -196,7 +196,7 @@ spec:
 apiVersion: penstock/v1
 kind: Environment
 metadata: {name: production}
-spec: {target: {own: {}}}
+spec: {target: {own: {}}, customTarget: true}
 `
 	deployWorkerCommand = `penstock worker exec --kind deploy -- sh -c 'echo "$HTTPS_PROXY $GOPROXY" >&2; jq -c "{url: \"\", artifact: .with.artifact, previous: \"\", instances: 1, durationMs: 1}"'`
 )

@@ -17,6 +17,7 @@ func (k *docChecker) checkEnvironment(e *Environment) {
 			k.errorAtValue(Join("spec.secrets", name), "secret-in-clear", "use a reference instead: env:NAME or file:PATH", "a secret must be a reference, not a plaintext value or an unknown scheme")
 		}
 	}
+	k.checkTarget(e)
 	k.rejectPlaintextSecrets("spec.target", e.Spec.Target)
 	k.rejectPlaintextSecrets("spec.config", e.Spec.Config)
 	k.checkUniqueRuleNames("spec.require", e.Spec.Require)

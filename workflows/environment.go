@@ -30,6 +30,8 @@ type EnvironmentSpec struct {
 	Promotion    *Promotion        `yaml:"promotesFrom,whole" json:"promotion,omitempty"`    // the long form of promotesFrom
 	BreakGlass   *BreakGlass       `yaml:"breakGlass" json:"breakGlass,omitempty"`
 	Rollback     *Rollback         `yaml:"rollback" json:"rollback,omitempty"` // who may roll back without waiting, or whether rollback is disabled
+
+	CustomTarget bool `yaml:"customTarget" json:"customTarget,omitempty"` // your own worker implements the target, so its kind and settings are not checked
 }
 
 // Rollback controls rollbacks and restarts of an environment.

@@ -197,6 +197,7 @@ func (k *docChecker) checkDeploy(w *Workflow, path string, b *Body, each *ForEac
 	k.checkTaskOutputs(path, a)
 	k.checkSteps(w, at, b)
 	k.checkTargetSupport(at, b, each)
+	k.checkTargetSecrets(path, b, each)
 	k.checkPlannedDeploy(at, b, each)
 }
 

@@ -88,6 +88,7 @@ func (a *app) missingWorkerWarnings(ctx context.Context, cat *workflows.Catalog)
 }
 
 func (a *app) printCheckResult(files []parse.File, set *parse.Set, problems []workflows.Problem) error {
+	valid := rejectInvalidTargets(set, problems)
 	bad := 0
 	for _, p := range problems {
 		if !p.Warning {
@@ -95,10 +96,10 @@ func (a *app) printCheckResult(files []parse.File, set *parse.Set, problems []wo
 		}
 	}
 	out := checkOutput{OK: bad == 0, Files: len(files), Definitions: []events.Definition{}, Problems: nonNil(problems)}
-	for _, d := range set.Documents {
+	for _, d := range valid {
 		out.Definitions = append(out.Definitions, events.Definition{Kind: d.Kind, Name: d.Name, Digest: d.Digest, File: d.Origin.Pos.File})
 	}
-	summary := fmt.Sprintf("%s, %s", render.Count(len(files), "file"), render.Count(len(set.Documents), "valid definition"))
+	summary := fmt.Sprintf("%s, %s", render.Count(len(files), "file"), render.Count(len(valid), "valid definition"))
 	if warnings := len(problems) - bad; warnings > 0 {
 		summary += ", " + render.Count(warnings, "warning")
 	}

@@ -139,7 +139,7 @@ func TestCheckWindows_AcceptsValidatedRules(t *testing.T) {
 			part(r, "BYMONTH", "12") + part(r, "BYMONTHDAY", "1", "-1") + part(r, "BYDAY", "MO", "1FR") + part(r, "BYWEEKNO", "1") +
 			part(r, "BYYEARDAY", "100") + part(r, "BYSETPOS", "-1") + part(r, "BYHOUR", "3")
 		f := fmt.Sprintf("{rrule: '%s', for: %s}", rule, rapid.SampledFrom([]string{"1h", "1d", "400d"}).Draw(r, "for"))
-		text := "apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: prod}\nspec: {target: {driver: local}, windows: {freeze: [" + f + "]}}\n"
+		text := "apiVersion: penstock/v1\nkind: Environment\nmetadata: {name: prod}\nspec: {target: {local: {}}, windows: {freeze: [" + f + "]}}\n"
 		set, problems := parse.Files([]parse.File{{Name: "e.yaml", Content: []byte(text)}})
 		if parse.Failed(problems) {
 			return

@@ -18,6 +18,9 @@ func (d *differ) diffEnvironment(a, b *workflows.Environment) {
 	}
 	d.diffLabels(a.Metadata.Labels, b.Metadata.Labels)
 	d.diffValueMap("target", a.Spec.Target, b.Spec.Target)
+	if a.Spec.CustomTarget != b.Spec.CustomTarget {
+		d.addChange("customTarget changed from %t to %t", a.Spec.CustomTarget, b.Spec.CustomTarget)
+	}
 	d.diffValueMap("config", a.Spec.Config, b.Spec.Config)
 	for _, k := range unionKeys(a.Spec.Secrets, b.Spec.Secrets) {
 		d.diffField("secret "+k, a.Spec.Secrets[k], b.Spec.Secrets[k], neverWeakens)

@@ -125,6 +125,9 @@ func (g *generator) structSchema(t reflect.Type) object {
 		s["if"], s["else"] = object{"required": []string{"steps"}}, object{"required": required}
 		delete(s, "required")
 	}
+	if t == reflect.TypeFor[workflows.EnvironmentSpec]() {
+		addTargetSchema(s)
+	}
 	if t == reflect.TypeFor[workflows.Metric]() && !g.partial {
 		s["if"], s["else"] = object{"required": []string{"compare"}}, object{"required": []string{"query", "every", "pass"}}
 	}

@@ -26,4 +26,4 @@ spec:
 apiVersion: penstock/v1
 kind: Environment
 metadata: {name: eu}
-spec: {target: {type: local}}
+spec: {target: {local: {}}}
