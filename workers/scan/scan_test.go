@@ -380,6 +380,9 @@ func TestScan_RealTools(t *testing.T) {
 			if tool == "govulncheck" && (len(list) != 1 || !strings.Contains(list[0], "GO-2026-9001 artifact")) {
 				t.Errorf("findings %q, want GO-2026-9001 in the artifact", list)
 			}
+			if tool == "govulncheck" && r.Outputs["checked"] != true {
+				t.Errorf("not checked: %v", r.Outputs["unchecked"])
+			}
 			if strings.Contains(workertest.Text(job.Stdout), githubToken) {
 				t.Error("the log shows the secret")
 			}

@@ -143,6 +143,9 @@ func (s *Store) applyOnce(ctx context.Context, c Change) (*events.Applied, error
 	if c.DryRun || c.NoWeaker && weakens(out) {
 		return out, nil
 	}
+	if set.Catalog().Digest != before.Digest {
+		s.logInvalidTargets(problems)
+	}
 	return out, s.activate(ctx, set)
 }
 

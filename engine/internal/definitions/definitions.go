@@ -201,7 +201,7 @@ func (s *Store) refreshCurrent(ctx context.Context) (changed bool, err error) {
 	if err := s.overlayOrigins(ctx, docs); err != nil {
 		return false, err
 	}
-	set, err := s.compile(docs)
+	set, err := s.compile(docs, true)
 	if err != nil {
 		return false, fmt.Errorf("definitions %s: %w", e.Value(), err)
 	}
@@ -260,8 +260,11 @@ func (s *Store) follow(ctx context.Context, changed func(context.Context)) {
 // compile loads stored documents. They were valid when stored, so they are kept
 // even if this version finds errors in them, unless they cannot be parsed at all.
 // A digest mismatch is an error.
-func (s *Store) compile(docs []parse.Document) (*parse.Set, error) {
+func (s *Store) compile(docs []parse.Document, active bool) (*parse.Set, error) {
 	set, problems := s.cache.Load(docs, docs)
+	if active {
+		s.logInvalidTargets(problems)
+	}
 	for _, p := range problems {
 		if !p.Warning {
 			s.log.Error("a stored definition is no longer valid", "problem", p.Error())
@@ -304,7 +307,7 @@ func (s *Store) ByDigest(digest string) (*workflows.Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
-	set, err := s.compile(docs)
+	set, err := s.compile(docs, false)
 	if err != nil {
 		return nil, fmt.Errorf("definitions %s: %w", digest, err)
 	}
