@@ -56,7 +56,7 @@ var importRules = []importRule{
 	{"engine", []string{"events", "events/render", "events/bus", "workflows", "workflows/parse", "engine/..."}},
 	{"workers", []string{"events", "events/render", "events/bus", "workers/internal/..."}},
 	{"workers/...", []string{"events", "events/atomicfile", "events/render", "workers/...", "events/gitclient", "events/forgeapi", "events/targets"}},
-	{"cmd/...", []string{"events", "events/atomicfile", "events/render", "events/bus", "events/sheet", "events/cdevents", "workflows", "workflows/...", "engine", "engine/record", "engine/run", "engine/env", "engine/evidence", "engine/scenario", "workers/...", "cmd/..."}},
+	{"cmd/...", []string{"events", "events/atomicfile", "events/render", "events/bus", "events/sheet", "events/cdevents", "events/targets", "workflows", "workflows/...", "engine", "engine/record", "engine/run", "engine/env", "engine/evidence", "engine/scenario", "workers/...", "cmd/..."}},
 	{"integration/running", []string{"engine", "events", "events/bus", "workers"}}, // only tests import this package
 	{"integration/...", nil},
 }
