@@ -74,6 +74,7 @@ func (r *readChecker) checkStateReads(i int, s *State) {
 	for j, arm := range s.Transitions {
 		r.checkTransitionReads(i, indexPath(path+".transitions", j)+".when", arm)
 	}
+	r.warnRequiredByGate(s)
 	own := *s
 	own.Body, own.Parallel, own.ForEach, own.Transitions = Body{}, nil, nil, nil
 	for at, of := range allExpressions(path, &own) {
@@ -284,6 +285,9 @@ func (r *readChecker) resolveOutputRead(path string, read Read) (state int, ok b
 		return 0, false
 	}
 	s := r.graph.states[state]
+	if r.checkToleratedRead(path, read, s) {
+		return 0, false
+	}
 	switch s.Kind() {
 	case "parallel":
 		if len(read.Path) < 2 || s.Parallel[read.Path[1]] == nil {

@@ -39,7 +39,7 @@ var kindsByKey = map[string][]string{
 	"secrets": {"task", "deploy"}, "outputs": {"task", "deploy"}, "pool": {"task", "deploy", "release"},
 	"retry": {"task", "deploy"}, "retryOn": {"task", "deploy"},
 	"startTimeout": {"task", "deploy"}, "timeout": {"task", "deploy"}, // a parallel state sets timeouts on each branch instead
-	"join": {"parallel"}, "failFast": {"parallel"}, "gate": {"parallel"},
+	"join": {"parallel"}, "failFast": {"parallel"}, "gate": {"parallel"}, "minSuccesses": {"parallel"},
 	"page": {"final"}, "message": {"final"},
 	"events": nil, "next": nil, "onFail": nil, "transitions": nil,
 	"onReject":       {"approval", "workflow", "deploy", "release"},
@@ -64,6 +64,8 @@ func (k *docChecker) rejectMisplacedKeys(path, what, kind string, of any) {
 			hint = "move it under " + kind
 		case (kind == "deploy" || kind == "release") && key == "undo":
 			hint = "a " + kind + " is rolled back without undo; remove the key"
+		case kind == "forEach" && key == "minSuccesses":
+			hint = "move it under forEach"
 		case kind == "workflow" && key == "with":
 			hint = "use inputs under workflow"
 		case kind == "parallel" && what == "state" && slices.Contains([]string{"timeout", "startTimeout", "retry", "retryOn", "environment", "with"}, key):

@@ -85,7 +85,9 @@ func (x *expander) expandState(path string, s *State) {
 	case "task", "deploy", "release", "workflow":
 		x.expandBody(path, &s.Body, "")
 	case "parallel":
-		if s.Join == "" {
+		if s.Join == "" && slices.ContainsFunc(sortedKeys(s.Parallel), s.ToleratesFailure) {
+			x.setKeys(path, Pair{"join", "all", "default: wait for every branch"})
+		} else if s.Join == "" {
 			x.setKeys(path, Pair{"join", "all", "default: every branch must succeed"})
 		}
 		for _, b := range s.Branches() {
@@ -279,7 +281,7 @@ func (x *expander) expandForEach(path string, f *ForEach) {
 	if f.OnHold == "" {
 		x.setKeys(path, Pair{"onHold", "wait", "default"})
 	}
-	if f.StopAfterFailures == 0 {
+	if f.StopAfterFailures == 0 && f.MinSuccesses == 0 {
 		x.setKeys(path, Pair{"stopAfterFailures", 1, "default"})
 	}
 	if f.MaxParallel == 0 {

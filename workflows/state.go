@@ -26,18 +26,19 @@ type State struct {
 
 	Body `yaml:",inline"`
 
-	Parallel   map[string]*Branch `yaml:"parallel" json:"parallel,omitempty" validate:"dive"`
-	Join       string             `yaml:"join" json:"join,omitempty" validate:"omitempty,oneof=all any race"` // with parallel; all (default): every branch must succeed; any: the first success ends the state; race: the first branch to finish decides, and the others are canceled
-	FailFast   bool               `yaml:"failFast" json:"failFast,omitempty"`                                 // with parallel: the first branch that does not succeed ends the state, and the others are canceled
-	ForEach    *ForEach           `yaml:"forEach" json:"forEach,omitempty"`
-	Gate       []*Requirement     `yaml:"gate" json:"gate,omitempty" validate:"dive"`
-	Approval   *Approval          `yaml:"approval" json:"approval,omitempty"`
-	Wait       *Wait              `yaml:"wait" json:"wait,omitempty"`
-	Emit       *Emit              `yaml:"emit" json:"emit,omitempty"`
-	Compensate []string           `yaml:"compensate" json:"compensate,omitempty"`                                                              // states whose effects are undone, in reverse order of execution
-	Final      string             `yaml:"final" json:"final,omitempty" validate:"omitempty,oneof=succeeded failed rejected expired cancelled"` // ends the run with this outcome
-	Message    *Data              `yaml:"message" json:"message,omitempty"`                                                                    // with final: why the run ends here; data over inputs, run and states
-	Page       string             `yaml:"page" json:"page,omitempty"`                                                                          // with final: the role to page
+	Parallel     map[string]*Branch `yaml:"parallel" json:"parallel,omitempty" validate:"dive"`
+	Join         string             `yaml:"join" json:"join,omitempty" validate:"omitempty,oneof=all any race"` // with parallel; all (default): every branch must succeed; any: the first success ends the state; race: the first branch to finish decides, and the others are canceled
+	FailFast     bool               `yaml:"failFast" json:"failFast,omitempty"`                                 // with parallel: the first branch that does not succeed ends the state, and the others are canceled
+	MinSuccesses int                `yaml:"minSuccesses" json:"minSuccesses,omitempty" validate:"min=0"`        // with parallel: how many branches must succeed; the other failures are warnings. Default: all
+	ForEach      *ForEach           `yaml:"forEach" json:"forEach,omitempty"`
+	Gate         []*Requirement     `yaml:"gate" json:"gate,omitempty" validate:"dive"`
+	Approval     *Approval          `yaml:"approval" json:"approval,omitempty"`
+	Wait         *Wait              `yaml:"wait" json:"wait,omitempty"`
+	Emit         *Emit              `yaml:"emit" json:"emit,omitempty"`
+	Compensate   []string           `yaml:"compensate" json:"compensate,omitempty"`                                                              // states whose effects are undone, in reverse order of execution
+	Final        string             `yaml:"final" json:"final,omitempty" validate:"omitempty,oneof=succeeded failed rejected expired cancelled"` // ends the run with this outcome
+	Message      *Data              `yaml:"message" json:"message,omitempty"`                                                                    // with final: why the run ends here; data over inputs, run and states
+	Page         string             `yaml:"page" json:"page,omitempty"`                                                                          // with final: the role to page
 
 	Events         []*EventArm   `yaml:"events" json:"events,omitempty" validate:"dive"` // transitions taken as soon as a matching event arrives in this state
 	Next           string        `yaml:"next" json:"next,omitempty"`                     // next state on succeeded

@@ -19,8 +19,9 @@ type ForEach struct {
 	Waves             []any     `yaml:"waves" json:"waves,omitempty"`                                          // wave sizes, of which the last may be "rest"; default: one wave
 	Between           *Between  `yaml:"between" json:"between,omitempty"`                                      // pause between waves
 	OnHold            string    `yaml:"onHold" json:"onHold,omitempty" validate:"omitempty,oneof=wait skip"`   // what to do with a member whose environment is frozen or held: wait (default) or skip
-	StopAfterFailures int       `yaml:"stopAfterFailures" json:"stopAfterFailures,omitempty" validate:"min=0"` // start no more members after this many failures; default: 1
+	StopAfterFailures int       `yaml:"stopAfterFailures" json:"stopAfterFailures,omitempty" validate:"min=0"` // start no more members after this many failures; default: 1, or no limit with minSuccesses
 	FailFast          bool      `yaml:"failFast" json:"failFast,omitempty"`                                    // cancel running members once stopAfterFailures is reached
+	MinSuccesses      int       `yaml:"minSuccesses" json:"minSuccesses,omitempty" validate:"min=0,max=1000"`  // how many members must succeed; the other failures are warnings. Default: all
 }
 
 // Selector selects environments by their labels: all of them must match.
@@ -69,6 +70,9 @@ func (f *ForEach) Words() []string {
 		}
 		lines = append(lines, line)
 	}
+	if f.MinSuccesses > 0 {
+		lines = append(lines, describeMinimum(f.MinSuccesses))
+	}
 	if f.MaxParallel > 0 {
 		lines = append(lines, fmt.Sprintf("%d at a time", f.MaxParallel))
 	}
@@ -110,6 +114,10 @@ func (f *ForEach) check(k *docChecker, w *Workflow, path string) {
 		}
 	}
 	k.checkWaves(path, f)
+	k.rejectZeroMinimum(w, path, f.MinSuccesses)
+	if f.Environments != nil {
+		k.checkEnoughMembers(path, f, len(k.catalog.Selected(f.Environments)))
+	}
 	if f.Do != nil {
 		k.checkNestedBody(w, path+".do", "forEach body", f.Do, f)
 	}
@@ -182,6 +190,7 @@ func (k *docChecker) checkConstantMembers(f *flowGraph) {
 			continue // the list cannot be evaluated statically
 		}
 		list, _ := v.([]any)
+		k.checkEnoughMembers(Parent(at), e, len(list))
 		if len(list) == 0 {
 			k.warnAtValue(at, "selects-nothing", "", "the list is empty, so the body never runs")
 		}

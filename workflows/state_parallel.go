@@ -12,6 +12,8 @@ type Branch struct {
 	Name  string `yaml:"-" json:"name"`
 	Index int    `yaml:"-" json:"index"`
 	Body  `yaml:",inline"`
+
+	Optional bool `yaml:"optional" json:"optional,omitempty"` // a failure of this branch is a warning and does not fail the state
 }
 
 // Requirement is one condition of a gate.
@@ -20,6 +22,8 @@ type Requirement struct {
 	Require *Expr  `yaml:"require" json:"require,omitempty"`
 	Warn    *Expr  `yaml:"warn" json:"warn,omitempty"`
 	Message *Data  `yaml:"message" json:"message,omitempty"`
+
+	Optional bool `yaml:"optional" json:"optional,omitempty"` // skip the condition with a warning if it reads a branch that did not succeed; default: require fails
 }
 
 // Branches returns the branches of a parallel state in file order.
@@ -42,7 +46,13 @@ func (s parallelState) summary() []string {
 		if line != b.Name {
 			line = b.Name + ": " + line
 		}
+		if b.Optional {
+			line += " (optional)"
+		}
 		lines = append(lines, line)
+	}
+	if s.MinSuccesses > 0 {
+		lines = append(lines, describeMinimum(s.MinSuccesses))
 	}
 	switch s.Join {
 	case "any":
@@ -50,7 +60,7 @@ func (s parallelState) summary() []string {
 	case "race":
 		lines = append(lines, "the first to finish decides")
 	}
-	if s.FailFast {
+	if s.FailFast && s.MinSuccesses == 0 {
 		lines = append(lines, "the first failure ends it")
 	}
 	var gate []string
@@ -80,5 +90,6 @@ func (s parallelState) check(k *docChecker, w *Workflow, path string) {
 		}
 		k.checkNestedBody(w, at, "branch", &b.Body, nil)
 	}
+	k.checkToleratedBranches(w, path, s.State)
 	k.checkParallelArtifacts(path, s.Branches())
 }

@@ -24,9 +24,16 @@ func (x *step) recordChecks(outcome string, err *events.TaskError, next string) 
 		outcome, gateFailed = events.Failed, true
 	}
 	for _, env := range sortedKeys(x.s.Tracked) {
-		worked, failed := false, false
+		worked, failed, tolerated := false, false, false
 		for _, t := range x.s.Tasks {
 			if t.Env != env || t.Of != "" {
+				continue
+			}
+			if !gateFailed && !x.isCanceling() && x.isFailedOptionalBranch(t) {
+				continue // an optional branch is not a check, and its failure cannot pass one
+			}
+			if outcome == events.Succeeded && x.isToleratedBranch(x.currentState(), t) {
+				tolerated = tolerated || !t.Deploys
 				continue
 			}
 			worked = true
@@ -37,7 +44,7 @@ func (x *step) recordChecks(outcome string, err *events.TaskError, next string) 
 			}
 		}
 		switch {
-		case failed && outcome != events.Succeeded:
+		case failed && outcome != events.Succeeded, tolerated && !worked: // successes in other environments prove nothing about this one
 			x.failChecks(env)
 		case worked && outcome == events.Succeeded:
 			x.passChecks(env)
@@ -82,7 +89,7 @@ func (x *step) canSucceed(name string, seen map[string]bool) bool {
 // are released early.
 func (x *step) recordFailedBranches() {
 	for _, t := range x.s.Tasks {
-		if x.isTracking(t.Env) && !t.Deploys && t.Of == "" && (t.Outcome == events.Failed || t.Outcome == events.TimedOut) {
+		if x.isTracking(t.Env) && !t.Deploys && t.Of == "" && (t.Outcome == events.Failed || t.Outcome == events.TimedOut) && !x.isFailedOptionalBranch(t) {
 			x.failChecks(t.Env)
 		}
 	}

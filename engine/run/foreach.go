@@ -112,7 +112,8 @@ func (x *step) forEachOutcome(st *workflows.State) (string, *events.TaskError, b
 	for {
 		x.skipClosedMembers(f)
 		x.collectFinishedMembers(st)
-		stop := e.Error != nil && e.Failed >= max(f.StopAfterFailures, 1) || e.Error != nil && e.Members == nil
+		x.checkMemberMinimum(f)
+		stop := e.Error != nil && (e.Failed >= max(f.StopAfterFailures, 1) || e.Members == nil || f.MinSuccesses > 0)
 		if !stop && !e.Asleep && x.beginMembers(st) {
 			continue // collect again, because a member that just started may have ended immediately
 		}
@@ -189,6 +190,9 @@ func (x *step) collectFinishedMembers(st *workflows.State) {
 		case isOutdated(t.Outcome, t.Error):
 			e.Outdated++
 			e.Superseded = cmp.Or(e.Superseded, t.Error)
+		case st.ForEach.MinSuccesses > 0 && e.Error == nil && x.isTolerable(t):
+			e.Failed++
+			x.currentVisit().addTolerated(t)
 		case t.Outcome != events.Succeeded:
 			e.Failed++
 			x.recordMemberFailure(t)
@@ -238,7 +242,7 @@ func (x *step) skipClosedMembers(f *workflows.ForEach) {
 		}
 		e := x.s.Each
 		setEntry(&e.Skipped, t.Member, d.Reason)
-		visit := &x.s.Path[len(x.s.Path)-1]
+		visit := x.currentVisit()
 		if visit.Skips++; visit.Skips <= maxReportedSkips {
 			visit.Skipped = append(slices.Clip(visit.Skipped), t.Member)
 		}

@@ -43,6 +43,10 @@ func (x *step) joinBranches(st *workflows.State) (string, *events.TaskError, boo
 	if !x.allTasksDone() {
 		return "", nil, false
 	}
+	x.recordToleratedBranches(st)
+	if x.branchesMissMinimum(st) {
+		return events.Failed, x.failBelowMinimum(fmt.Sprintf("at least %d of %d branches must succeed", st.MinSuccesses, len(st.Parallel))), true
+	}
 	if x.s.Winner != "" {
 		t := x.s.taskByPath(st.Name + "." + x.s.Winner)
 		return branchOutcome(t.Outcome), branchError(x.s.Winner, t), true
@@ -51,7 +55,7 @@ func (x *step) joinBranches(st *workflows.State) (string, *events.TaskError, boo
 	var outdated []*events.TaskError
 	for _, b := range st.Branches() {
 		t := x.s.taskByPath(st.Name + "." + b.Name)
-		if t == nil || t.Outcome == events.Succeeded {
+		if t == nil || t.Outcome == events.Succeeded || x.isToleratedBranch(st, t) {
 			continue
 		}
 		if isOutdated(t.Outcome, t.Error) {
@@ -66,7 +70,7 @@ func (x *step) joinBranches(st *workflows.State) (string, *events.TaskError, boo
 	if len(failed) > 0 { // join: any, and no branch succeeded
 		return events.Failed, &events.TaskError{Code: "no_branch", Message: "no branch succeeded: " + strings.Join(failed, ", ")}, true
 	}
-	if len(outdated) == len(st.Parallel) {
+	if len(outdated) > 0 && len(outdated)+x.currentVisit().Failures == len(st.Parallel) {
 		return events.Superseded, outdated[0], true
 	}
 	return events.Succeeded, nil, true
@@ -94,6 +98,9 @@ func (x *step) pickWinningBranch(st *workflows.State) {
 	for _, b := range st.Branches() {
 		t := x.s.taskByPath(st.Name + "." + b.Name)
 		if t == nil || t.Status != taskDone || !isDecisiveOutcome(st, t.Outcome) || isNeutralOutcome(t.Outcome, t.Error) {
+			continue
+		}
+		if x.isToleratedBranch(st, t) && !x.branchesMissMinimum(st) {
 			continue
 		}
 		if first == nil || t.EndedAt < first.EndedAt {
@@ -137,7 +144,17 @@ func (x *step) evalGate(st *workflows.State) *events.TaskError {
 	code := events.CodeGate
 	for i, r := range st.Gate {
 		path := fmt.Sprintf("spec.states.%s.gate[%d]", st.Name, i)
-		if r.Require != nil {
+		// The condition is not evaluated without its branch, because a default value or a
+		// state of the same name could make it pass.
+		missing := x.failedBranchReadBy(st, r.Require)
+		switch {
+		case missing != "" && r.Optional:
+			warnings = append(warnings, r.Name+": not checked, because "+missingBranchText(missing))
+			continue
+		case missing != "":
+			why := missingBranchText(missing)
+			failed, failures = append(failed, r.Name+": "+why), append(failures, fmt.Sprintf("gate %q failed: %s", r.Name, why))
+		case r.Require != nil:
 			ok, err := x.evalWorkflowRule(r.Require, path+".require", extra)
 			switch {
 			case err != nil:
@@ -149,7 +166,9 @@ func (x *step) evalGate(st *workflows.State) *events.TaskError {
 				failed, failures = append(failed, r.Name+": "+why), append(failures, fmt.Sprintf("gate %q failed: %s", r.Name, why))
 			}
 		}
-		if r.Warn != nil {
+		if missing := x.failedBranchReadBy(st, r.Warn); missing != "" {
+			warnings = append(warnings, r.Name+": not checked, because "+missingBranchText(missing))
+		} else if r.Warn != nil {
 			ok, err := x.evalWorkflowRule(r.Warn, path+".warn", extra)
 			switch {
 			case err != nil:

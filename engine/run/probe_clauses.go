@@ -141,8 +141,15 @@ func (y *probeStep) gateClauses(state string) (clauses []events.BacktestClause) 
 		return y.removedStateClauses(events.ClauseGate, state, func(st *workflows.State) bool { return len(st.Gate) > 0 })
 	}
 	outputs, _ := y.s.Values[state].(map[string]any)
-	for _, r := range y.d.Workflow.Spec.States[state].Gate {
-		if r.Require != nil {
+	st := y.d.Workflow.Spec.States[state]
+	for _, r := range st.Gate {
+		switch missing := y.failedBranchReadBy(st, r.Require); {
+		case missing != "" && r.Optional:
+		case missing != "":
+			c := y.workflowClause(events.ClauseGate, r.Name, r.Require.Source)
+			c.Reason = missingBranchText(missing)
+			clauses = append(clauses, c)
+		case r.Require != nil:
 			clauses = append(clauses, y.evalClause(y.workflowClause(events.ClauseGate, r.Name, r.Require.Source), r.Require, r.Message, outputs)...)
 		}
 	}

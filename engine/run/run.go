@@ -41,7 +41,7 @@
 //     can be undone.
 //   - kind.go defines the hooks of a state kind. body.go, parallel.go, foreach.go,
 //     approval.go, wait.go, emit.go, compensate.go and final.go implement the
-//     kinds.
+//     kinds, and tolerance.go optional branches and minSuccesses.
 //   - rollout.go, analysis.go and metric_watch.go implement staged deployments,
 //     release.go flag releases, and child.go child runs.
 //   - lock.go, environment_entry.go, rules.go and breakglass.go handle

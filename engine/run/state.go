@@ -146,6 +146,9 @@ type Visited struct {
 
 	Skips   int      `json:"skips,omitempty"`   // number of forEach members that were skipped
 	Skipped []string `json:"skipped,omitempty"` // the first maxReportedSkips of them
+
+	Failures  int                 `json:"failures,omitempty"`  // number of branches or members whose failure was tolerated
+	Tolerated []events.FailedTask `json:"tolerated,omitempty"` // the first maxReportedFailures of them
 }
 
 // Task statuses.

@@ -80,7 +80,7 @@ func (x *step) waitReasons() []events.WaitReason {
 		}
 	}
 	if len(reasons) > 0 {
-		reasons[0].Warnings = append(x.orderWarnings(), reasons[0].Warnings...)
+		reasons[0].Warnings = slices.Concat(x.orderWarnings(), reasons[0].Warnings, x.s.toleratedWarnings())
 		reasons = append(reasons, x.explainRetainedLocks()...)
 	}
 	return reasons

@@ -128,6 +128,7 @@ func Explain(d Definitions, s *State, records, now int64) events.WhyView {
 		v.Ended = append(v.Ended, c.text())
 	}
 	v.Ended = append(v.Ended, (&step{d: d.For(s), s: s}).orderWarnings()...)
+	v.Ended = append(v.Ended, s.toleratedWarnings()...)
 	for _, env := range sortedKeys(s.Kept) {
 		lock := events.KeptLock{Environment: d.Now.Called(env), Reason: s.Kept[env]}
 		v.Locks, v.Ended = append(v.Locks, lock), append(v.Ended, render.KeptLock(lock))

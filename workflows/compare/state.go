@@ -155,12 +155,17 @@ func (d *differ) diffParallel(a, b *workflows.State) {
 	for _, name := range unionKeys(a.Parallel, b.Parallel) {
 		x, y := a.Parallel[name], b.Parallel[name]
 		switch {
-		case x == nil:
-			d.addChange("branch %s added: %s", name, strings.Join(y.Words(), ", "))
+		case x == nil && y.Optional:
+			d.addChange("optional branch %s added: %s", name, strings.Join(y.Words(), ", "))
+		case x == nil: // with minSuccesses, the new branch can make up for one that had to succeed
+			d.recordChange(a.MinSuccesses > 0 && b.MinSuccesses == a.MinSuccesses, "branch %s added: %s", name, strings.Join(y.Words(), ", "))
 		case y == nil:
 			d.addWeakening("branch %s removed (was %s)", name, strings.Join(x.Words(), ", "))
 		default:
-			d.withPlace(d.place+"."+name, func() { d.diffBody(&x.Body, &y.Body) })
+			d.withPlace(d.place+"."+name, func() {
+				d.diffBody(&x.Body, &y.Body)
+				d.diffOptional("", x.Optional, y.Optional)
+			})
 		}
 	}
 	join := func(s *workflows.State) string {
@@ -171,6 +176,30 @@ func (d *differ) diffParallel(a, b *workflows.State) {
 	}
 	d.diffField("join", join(a), join(b), weakensWhen{changed: join(a) == "all"})
 	d.diffField("failFast", a.FailFast, b.FailFast, neverWeakens)
+	d.diffMinSuccesses(a.MinSuccesses, b.MinSuccesses)
+}
+
+// diffOptional compares the optional key of a branch or a gate condition.
+func (d *differ) diffOptional(prefix string, was, is bool) {
+	switch {
+	case is && !was:
+		d.addWeakening("%smade optional", prefix)
+	case was && !is:
+		d.addChange("%smade required", prefix)
+	}
+}
+
+// diffMinSuccesses compares two minimums, where 0 means all.
+func (d *differ) diffMinSuccesses(was, is int) {
+	switch {
+	case was == is:
+	case was == 0:
+		d.addWeakening("minSuccesses added: only %d must succeed instead of all", is)
+	case is == 0:
+		d.addChange("minSuccesses removed (was %d): all must succeed", was)
+	default:
+		d.recordChange(is < was, "minSuccesses changed from %d to %d", was, is)
+	}
 }
 
 func (d *differ) diffGate(a, b []*workflows.Requirement) {
@@ -178,6 +207,7 @@ func (d *differ) diffGate(a, b []*workflows.Requirement) {
 	pairByKey(a, b, key, func(x, y *workflows.Requirement) {
 		d.diffField("gate "+x.Name, x.Require, y.Require, weakensIfRemoved)
 		d.diffField("warning of gate "+x.Name, x.Warn, y.Warn, neverWeakens)
+		d.diffOptional("gate "+x.Name+" ", x.Optional, y.Optional)
 	}, func(r *workflows.Requirement) { d.addChange("gate %s added: %s", r.Name, describeRequirement(r)) },
 		func(r *workflows.Requirement) {
 			d.recordChange(r.Require != nil, "gate %s removed (was %s)", r.Name, describeRequirement(r))
@@ -201,7 +231,12 @@ func (d *differ) diffForEach(a, b *workflows.ForEach) {
 	d.diffField("waves", describeWaves(a.Waves), describeWaves(b.Waves), weakensIfRemoved)
 	diffQuantity(d, "wait between waves", orZero(a.Between).Wait, orZero(b.Between).Wait, true, false, true)
 	d.diffField("onHold", cmp.Or(a.OnHold, "wait"), cmp.Or(b.OnHold, "wait"), neverWeakens)
-	diffQuantity(d, "stopAfterFailures", max(a.StopAfterFailures, 1), max(b.StopAfterFailures, 1), false, true, false)
+	d.diffMinSuccesses(a.MinSuccesses, b.MinSuccesses)
+	if a.MinSuccesses > 0 && b.MinSuccesses > 0 { // the default is no limit
+		diffQuantity(d, "stopAfterFailures", a.StopAfterFailures, b.StopAfterFailures, true, true, false)
+	} else {
+		diffQuantity(d, "stopAfterFailures", max(a.StopAfterFailures, 1), max(b.StopAfterFailures, 1), false, true, false)
+	}
 	d.diffField("failFast", a.FailFast, b.FailFast, neverWeakens)
 }
 
