@@ -358,6 +358,9 @@ type Decide struct {
 	Content   string    `json:"content,omitempty"`                     // digest of the content that was reviewed, from the run's wait reasons or the approval.requested event. The decision is rejected if the content has changed
 	NotAfter  time.Time `json:"notAfter,omitzero"`                     // the decision is rejected after this time. The default and maximum is 15 minutes from now
 	Via       string    `json:"via,omitempty"`                         // "cli", "http", "slack"
+	// Inputs has the values for the inputs of the approval, for approved and deferred.
+	// Strings are parsed as the declared type.
+	Inputs map[string]any `json:"inputs,omitempty"`
 }
 
 // CancelRun cancels a run.

@@ -163,6 +163,8 @@ type DecisionView struct {
 	From     *time.Time `json:"from,omitempty"`    // for deferred, when the approval takes effect
 	Stale    bool       `json:"stale,omitempty"`   // whether the content has changed since the decision
 	Kept     bool       `json:"kept,omitempty"`    // whether a restart inherited it from the live deployment
+
+	Inputs map[string]any `json:"inputs,omitempty"` // the values that the user approved with, including defaults
 }
 
 // Tests summarizes test results.

@@ -29,15 +29,20 @@ type InputErrors struct {
 }
 
 func (e *InputErrors) Error() string {
-	problems := make([]string, len(e.Errors))
-	for i, p := range e.Errors {
+	return "cannot start " + e.Workflow + ": " + DescribeInputErrors(e.Errors)
+}
+
+// DescribeInputErrors formats problems with inputs on one line.
+func DescribeInputErrors(list []InputError) string {
+	problems := make([]string, len(list))
+	for i, p := range list {
 		separator := ": "
 		if p.Code == InputUnknown || p.Code == InputMissing {
 			separator = " is "
 		}
 		problems[i] = "input " + strconv.Quote(p.Input) + separator + p.Message
 	}
-	return "cannot start " + e.Workflow + ": " + strings.Join(problems, "; ")
+	return strings.Join(problems, "; ")
 }
 
 // InputErrors returns the problems with the inputs of a rejected start or retry. It

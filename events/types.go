@@ -45,7 +45,7 @@ const (
 	GateEvaluated = "dev.penstock.gate.evaluated.v1" // State, Visit, Outcome, Reasons, Warnings: a gate succeeded or failed. `reasons` lists the failed conditions, and `warnings` the `warn` conditions that are true
 
 	ApprovalRequested = "dev.penstock.approval.requested.v1" // State, Visit, Environments, Missing, Content, Deadline: an approval was requested
-	ApprovalDecided   = "dev.penstock.approval.decided.v1"   // State, Visit, Environments, By, Roles, Decision, Comment, Missing, Seats, At, To, Authors: a decision was accepted. `at` is set for a deferred approval, and `to` for a delegation
+	ApprovalDecided   = "dev.penstock.approval.decided.v1"   // State, Visit, Environments, By, Roles, Decision, Comment, Missing, Seats, At, To, Authors, Inputs: a decision was accepted. `at` is set for a deferred approval, and `to` for a delegation
 	ApprovalRefused   = "dev.penstock.approval.refused.v1"   // State, By, Decision, Comment, Reason: a decision was not accepted
 	ApprovalStale     = "dev.penstock.approval.stale.v1"     // State, Visit, By, Decision, Reasons, Content: a decision no longer counts, because the content changed or the user is no longer eligible. `reasons` lists each changed value, before and after
 	ApprovalReminded  = "dev.penstock.approval.reminded.v1"  // State, Visit, Environments, Missing, Content, Deadline: a reminder was sent for a pending approval
@@ -143,7 +143,7 @@ type Happening struct {
 	Kind       string         `json:"kind,omitempty"`       // kind of the task
 	Attempt    int            `json:"attempt,omitempty"`    // attempt number, starting at 1
 	Worker     string         `json:"worker,omitempty"`     // ID of the worker process
-	Inputs     map[string]any `json:"inputs,omitempty"`     // inputs of the run, with defaults
+	Inputs     map[string]any `json:"inputs,omitempty"`     // inputs of the run or of an approval, with defaults
 	Outputs    map[string]any `json:"outputs,omitempty"`    // outputs by name; for a parallel state, by branch
 	Error      *TaskError     `json:"error,omitempty"`      // the error: a stable `code`, a human-readable `message`, `retryable` and `retryAfterMs`
 	DurationMs int64          `json:"durationMs,omitempty"` // duration of the run or attempt, in milliseconds

@@ -92,6 +92,11 @@ type WaitReason struct {
 	// Plans has the deployment plans that an approval is bound to. It is set only in
 	// responses to run.get and run.why.
 	Plans []PlanView `json:"plans,omitempty"`
+	// Inputs has the values that an approver must provide. It is set only in responses
+	// to run.get and run.why.
+	Inputs []InputView `json:"inputs,omitempty"`
+	// Values has the inputs that earlier approvers gave, which further approvals must match.
+	Values map[string]any `json:"values,omitempty"`
 
 	// Code identifies a special case of the kind: blocked, starting, stopping,
 	// undefined, cannotStart, eventError, transitionError, invariant, flagOff,

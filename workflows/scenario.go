@@ -90,25 +90,26 @@ type Hold struct {
 
 // PersonAct is one user action in a scenario. Exactly one action key is set.
 type PersonAct struct {
-	At              Duration `yaml:"at" json:"at"`                                                               // time since the start of the scenario
-	User            string   `yaml:"user" json:"user" validate:"required"`                                       // the user who acts
-	Approves        string   `yaml:"approves" json:"approves,omitempty"`                                         // an approval state, or a state that enters an environment that requires approval
-	Rejects         string   `yaml:"rejects" json:"rejects,omitempty"`                                           // the state to reject
-	RequestsChanges string   `yaml:"requestsChanges" json:"requestsChanges,omitempty"`                           // the state in which to request changes
-	Withdraws       string   `yaml:"withdraws" json:"withdraws,omitempty"`                                       // the state in which the user withdraws their earlier decision
-	Delegates       string   `yaml:"delegates" json:"delegates,omitempty"`                                       // the state to delegate; requires to
-	Escalates       string   `yaml:"escalates" json:"escalates,omitempty"`                                       // the state to escalate
-	To              string   `yaml:"to" json:"to,omitempty"`                                                     // with delegates: the user to delegate to
-	NotBefore       Duration `yaml:"notBefore" json:"notBefore,omitempty"`                                       // with approves: when the deferred approval takes effect
-	BreaksGlass     string   `yaml:"breaksGlass" json:"breaksGlass,omitempty"`                                   // the environment to use break-glass access on
-	SwitchesOff     string   `yaml:"switchesOff" json:"switchesOff,omitempty"`                                   // the flag to switch off for all users, such as new-checkout@production
-	SwitchesOn      string   `yaml:"switchesOn" json:"switchesOn,omitempty"`                                     // the flag to switch back on for the users who had it
-	Cancels         bool     `yaml:"cancels" json:"cancels,omitempty"`                                           // cancel the run
-	Pauses          bool     `yaml:"pauses" json:"pauses,omitempty"`                                             // pause the run
-	Resumes         bool     `yaml:"resumes" json:"resumes,omitempty"`                                           // resume the run
-	Retries         string   `yaml:"retries" json:"retries,omitempty"`                                           // the state to retry from
-	Comment         string   `yaml:"comment" json:"comment,omitempty"`                                           // comment on the action
-	Expect          string   `yaml:"expect" json:"expect,omitempty" validate:"omitempty,oneof=accepted refused"` // expected result of the action; default: accepted
+	At              Duration       `yaml:"at" json:"at"`                                                               // time since the start of the scenario
+	User            string         `yaml:"user" json:"user" validate:"required"`                                       // the user who acts
+	Approves        string         `yaml:"approves" json:"approves,omitempty"`                                         // an approval state, or a state that enters an environment that requires approval
+	Rejects         string         `yaml:"rejects" json:"rejects,omitempty"`                                           // the state to reject
+	RequestsChanges string         `yaml:"requestsChanges" json:"requestsChanges,omitempty"`                           // the state in which to request changes
+	Withdraws       string         `yaml:"withdraws" json:"withdraws,omitempty"`                                       // the state in which the user withdraws their earlier decision
+	Delegates       string         `yaml:"delegates" json:"delegates,omitempty"`                                       // the state to delegate; requires to
+	Escalates       string         `yaml:"escalates" json:"escalates,omitempty"`                                       // the state to escalate
+	To              string         `yaml:"to" json:"to,omitempty"`                                                     // with delegates: the user to delegate to
+	NotBefore       Duration       `yaml:"notBefore" json:"notBefore,omitempty"`                                       // with approves: when the deferred approval takes effect
+	Inputs          map[string]any `yaml:"inputs" json:"inputs,omitempty"`                                             // with approves: values for the inputs of the approval
+	BreaksGlass     string         `yaml:"breaksGlass" json:"breaksGlass,omitempty"`                                   // the environment to use break-glass access on
+	SwitchesOff     string         `yaml:"switchesOff" json:"switchesOff,omitempty"`                                   // the flag to switch off for all users, such as new-checkout@production
+	SwitchesOn      string         `yaml:"switchesOn" json:"switchesOn,omitempty"`                                     // the flag to switch back on for the users who had it
+	Cancels         bool           `yaml:"cancels" json:"cancels,omitempty"`                                           // cancel the run
+	Pauses          bool           `yaml:"pauses" json:"pauses,omitempty"`                                             // pause the run
+	Resumes         bool           `yaml:"resumes" json:"resumes,omitempty"`                                           // resume the run
+	Retries         string         `yaml:"retries" json:"retries,omitempty"`                                           // the state to retry from
+	Comment         string         `yaml:"comment" json:"comment,omitempty"`                                           // comment on the action
+	Expect          string         `yaml:"expect" json:"expect,omitempty" validate:"omitempty,oneof=accepted refused"` // expected result of the action; default: accepted
 }
 
 // EventAct is an incoming event in a scenario.
@@ -410,6 +411,7 @@ func (k *docChecker) checkPersonAct(w *Workflow, at string, p *PersonAct) {
 	if p.NotBefore != 0 && p.Approves == "" {
 		k.errorAtKey(at+".notBefore", "misplaced-key", "", "notBefore is valid only with approves")
 	}
+	k.checkGivenInputs(w, at, p)
 	k.requireEnvironmentOrFlag(at+".breaksGlass", p.BreaksGlass)
 	k.requireFlagPlace(at+".switchesOff", p.SwitchesOff)
 	k.requireFlagPlace(at+".switchesOn", p.SwitchesOn)

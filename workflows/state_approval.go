@@ -21,6 +21,9 @@ type Approval struct {
 	Expires      Duration `yaml:"expires" json:"expires,omitempty"` // how long to wait for a decision; default: forever
 	Remind       *Remind  `yaml:"remind" json:"remind,omitempty"`
 	Message      *Data    `yaml:"message" json:"message,omitempty"`
+
+	// Typed values that approvers provide. Later states read them as outputs of this state.
+	Inputs map[string]*Input `yaml:"inputs" json:"inputs,omitempty" validate:"dive"`
 }
 
 // Remind configures reminders for a pending approval.
@@ -77,6 +80,9 @@ func (a *Approval) Words() []string {
 	}
 	if len(a.Environments) > 0 {
 		lines = append(lines, "rules of "+strings.Join(a.Environments, " and "))
+	}
+	if len(a.Inputs) > 0 {
+		lines = append(lines, "collects "+strings.Join(sortedKeys(a.Inputs), ", "))
 	}
 	if a.Auto != nil {
 		lines = append(lines, "or automatically")
@@ -174,6 +180,7 @@ func (a *Approval) check(k *docChecker, w *Workflow, path string) {
 	for i, bound := range a.Binds {
 		k.checkBinding(w, indexPath(at+".binds", i), bound)
 	}
+	k.checkApprovalInputs(at, a)
 	k.checkReminders(at, a)
 	k.checkQuorum(w, at, a)
 }
@@ -258,8 +265,8 @@ func (k *docChecker) checkBinding(w *Workflow, path, bound string) {
 	case b == nil || strings.Count(bound, ".") <= before:
 	case kind == "wait" && (s.Wait.Event == "" || output != "event"):
 		k.errorAtValue(path, "unknown-output", "", "cannot bind %s: state %q has no output %q", bound, s.Name, output)
-	case kind == "approval" && output != "approvals":
-		k.errorAtValue(path, "unknown-output", suggestName(output, []string{"approvals"}), "cannot bind %s: state %q has no output %q", bound, s.Name, output)
+	case kind == "approval" && output != "approvals" && s.Approval.Inputs[output] == nil:
+		k.errorAtValue(path, "unknown-output", suggestName(output, append(sortedKeys(s.Approval.Inputs), "approvals")), "cannot bind %s: state %q has no output %q", bound, s.Name, output)
 	case slices.Contains([]string{"wait", "approval"}, kind):
 	default:
 		outputs, known := k.catalog.ResultsOf(b)

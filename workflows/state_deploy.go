@@ -314,6 +314,9 @@ func (k *docChecker) checkSteps(w *Workflow, at string, b *Body) {
 		}
 		if a := step.Approval; a != nil {
 			a.check(k, w, path)
+			if a.Inputs != nil {
+				k.errorAtKey(path+".approval.inputs", "misplaced-key", "collect them in an approval state before the "+noun, "an approval step cannot have inputs, because it has no outputs")
+			}
 			if a.Environments != nil {
 				k.errorAtKey(path+".approval.environments", "misplaced-key", "remove environments", "an approval step cannot list environments; it applies to %s, whose rules the %s has already passed", d.Environment, noun)
 			}

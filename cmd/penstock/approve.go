@@ -26,6 +26,7 @@ func (a *app) approveCommand() *cobra.Command {
 		Example: `  penstock approve
   penstock approve k3f9
   penstock approve k3f9 approve --comment "canary looks good" --yes
+  penstock approve k3f9 --input replicas=3
   penstock approve k3f9 --not-before 2h
   penstock approve k3f9 --credential marta.json`,
 	})
@@ -53,6 +54,7 @@ func (a *app) decideCommand(decision string, cmd *cobra.Command) *cobra.Command 
 	d := events.Decide{Decision: decision}
 	var yes bool
 	var notBefore string
+	var inputs []string
 	cmd.Long = `Shows the content to review, asks for confirmation on a terminal, and submits
 your decision. The decision applies only to the content shown: if the content
 changes in the meantime, the decision is not accepted. There is no prompt with
@@ -76,6 +78,10 @@ exits with 4.`
 			}
 			d.Decision, d.NotBefore = events.Defer, from
 		}
+		var err error
+		if d.Inputs, err = a.readInputs("", inputs); err != nil {
+			return err
+		}
 		return a.reviewAndDecide(cmd.Context(), d, yes)
 	}
 	f := cmd.Flags()
@@ -83,6 +89,7 @@ exits with 4.`
 	f.StringVar(&d.Content, "content", "", "`DIGEST` of the content that you reviewed")
 	f.BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	if decision == events.Approve {
+		f.StringArrayVarP(&inputs, "input", "i", nil, "a value that the approval collects, as `NAME=VALUE`; repeatable")
 		f.StringVar(&notBefore, "not-before", "", "make the approval take effect at this `TIME`: 2026-11-23T18:00:00Z, or 2h for 2 hours from now")
 	}
 	return cmd
@@ -216,6 +223,9 @@ func (a *app) reviewAndDecide(ctx context.Context, d events.Decide, yes bool) er
 	if err != nil {
 		return err
 	}
+	if len(d.Inputs) > 0 && len(open.Inputs) == 0 && open.Code != events.WaitCodeBlocked { // an older server would ignore them
+		return usagef("the approval in state %s has no inputs; remove --input", d.State)
+	}
 	shown := d.Content != ""
 	if !shown {
 		d.Content = open.Content
@@ -297,6 +307,9 @@ func (a *app) printApprovalSummary(run events.RunView, r events.WaitReason, chan
 	}
 	for _, c := range changes {
 		shown = append(shown, commitChangeFields(c)...)
+	}
+	if len(r.Inputs) > 0 {
+		shown = append(shown, "Inputs", render.ApprovalInputs(r.Inputs, r.Values))
 	}
 	for _, warning := range r.Warnings {
 		shown = append(shown, "Warning", warning)

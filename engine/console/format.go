@@ -93,6 +93,8 @@ func progressSegments(r events.RunView) []string {
 
 // templateFuncs are the functions available to all templates.
 var templateFuncs = template.FuncMap{
+	"inputValues": render.Inputs,
+
 	"icon":     iconHTML,
 	"since":    func(t time.Time) template.HTML { return relativeTimeHTML("since", t) },
 	"until":    func(t time.Time) template.HTML { return relativeTimeHTML("until", t) },

@@ -78,6 +78,10 @@ func (v *userRequest) loadApprovalDetails(a *pendingApproval, envs []events.Envi
 	for _, warning := range w.Warnings {
 		a.addFact(true, "warn", warning)
 	}
+	if len(w.Inputs) > 0 {
+		a.addFact(false, "person", render.ApprovalInputs(w.Inputs, w.Values))
+		a.Unusual = true // the form is only on the run's page
+	}
 	for _, p := range w.Plans {
 		a.addFact(p.Deleted > 0, "commit", render.Plan(p))
 		a.Unusual = true // the diffs are only on the run's page

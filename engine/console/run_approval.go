@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
 )
@@ -28,6 +29,7 @@ type approvalPanel struct {
 	Soon    bool                  // Mine is deferred and has not taken effect yet
 	Shown   string                // JSON of the values being approved, which the form submits to detect changes
 	Attempt string                // idempotency ID, so that submitting the form twice makes one decision
+	Fields  []*inputField         // the inputs of the approval
 }
 
 // newApprovalPanel returns the panel for the selected state, or nil if that state
@@ -69,6 +71,9 @@ func newApprovalPanel(v *userRequest, b *runBody) *approvalPanel {
 			a.Others = append(a.Others, p.User)
 		}
 	}
+	for _, in := range a.Inputs {
+		a.Fields = append(a.Fields, newApprovalField(in, a.Values, v))
+	}
 	bound, _ := json.Marshal(a.Bound) // cannot fail: a map of strings
 	a.Shown, a.Attempt = string(bound), fmt.Sprintf("%s-%d-%d", b.State, visit, decisionCount)
 	return a
@@ -91,6 +96,12 @@ func submitDecision(v *userRequest) (string, error) {
 	}
 	switch do := v.PostFormValue("do"); do {
 	case "approve":
+		if d.Inputs, err = submittedApprovalInputs(open.Inputs, v); err != nil {
+			return "", err
+		}
+		if len(d.Inputs) > 0 { // resubmitting with different values must make a new decision
+			d.ID = record.Derive(d.ID, toJSON(d.Inputs))
+		}
 		d.Decision, d.NotBefore = events.Defer, time.Now().Add(undoWindow)
 		if open.Until != nil && !d.NotBefore.Before(*open.Until) {
 			d.Decision, d.NotBefore = events.Approve, time.Time{}

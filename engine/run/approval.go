@@ -228,6 +228,9 @@ func (x *step) evaluateApproval(a *Approval) (complete bool, missing []string) {
 	if err := x.rejectError; err != nil && x.approvalSpec(a) != nil {
 		missing = append(missing, "the reject rule cannot be evaluated"+x.errorSuffix(err))
 	}
+	if _, inputs := x.approvedInputs(a); len(missing) == 0 && len(inputs) > 0 {
+		missing = append(missing, "needs an approval that provides "+joinWords(inputs))
+	}
 	return len(missing) == 0, missing
 }
 
@@ -307,7 +310,7 @@ func (x *step) unmetRequirements(a *Approval) []string {
 func (x *step) votesForEnvironment(env string) []Decision {
 	var said []Decision
 	for _, a := range x.s.Given {
-		if !slices.Contains(a.Envs, env) {
+		if !slices.Contains(a.Envs, env) || x.isReplacedByLaterVisit(a) {
 			continue
 		}
 		if content, _ := x.approvalContent(a); content == a.Content {
@@ -396,6 +399,9 @@ func rejectionText(deciding Decision, all []Decision) string {
 // storeGivenApproval stores a completed approval. For a state that is visited
 // repeatedly, the oldest approvals are dropped; they remain in the records.
 func (x *step) storeGivenApproval(a *Approval) {
+	if values, _ := x.approvedInputs(a); len(values) > 0 {
+		setEntry(&x.s.Collected, a.State, values)
+	}
 	a.Again = false
 	x.s.Given = append(x.s.Given, a)
 	same := func(o *Approval) bool { return o.State == a.State && o.Implicit == a.Implicit }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
@@ -40,6 +41,10 @@ func (x *step) handleDecision(d *events.Decide) {
 	if reason == "" {
 		code, reason = x.checkDecisionAllowed(a, d, roles, instead)
 	}
+	var inputs record.Values
+	if reason == "" {
+		inputs, code, reason = x.readVoteInputs(a, d)
+	}
 	if reason != "" {
 		x.rejectCommand(events.ApprovalRefused, code, reason)
 		if why, text := x.checkEligibility(a, x.in.By, roles, x.authorsKnown()); text == reason && (why == events.CannotAuthor || why == events.CannotStarter) {
@@ -47,7 +52,7 @@ func (x *step) handleDecision(d *events.Decide) {
 		}
 		return
 	}
-	vote := Decision{ID: d.ID, User: x.in.By, Roles: roles, Decision: d.Decision, Comment: d.Comment, At: x.now, Via: d.Via, Content: a.Content}
+	vote := Decision{ID: d.ID, User: x.in.By, Roles: roles, Decision: d.Decision, Comment: d.Comment, At: x.now, Via: d.Via, Content: a.Content, Inputs: inputs}
 	if who := x.d.Now.Person(x.credential); who != vote.User {
 		vote.As = who
 	}
@@ -63,7 +68,7 @@ func (x *step) handleDecision(d *events.Decide) {
 	x.recordIdentities(vote.User, vote.To)
 	a.Said = trimDecisions(append(a.Said, vote))
 	h := events.Happening{State: a.State, Visit: a.Visit, By: x.in.By, Roles: roles, Decision: d.Decision, Comment: d.Comment,
-		Missing: x.unmetRequirements(a), Environments: a.About(), Seats: x.seatViews(a), At: timePtr(vote.NotBefore), To: vote.To}
+		Missing: x.unmetRequirements(a), Environments: a.About(), Seats: x.seatViews(a), At: timePtr(vote.NotBefore), To: vote.To, Inputs: inputs}
 	x.emit(events.ApprovalDecided, h)
 	if d.Decision == events.Escalate {
 		x.escalateApproval(a, x.in.By)

@@ -40,6 +40,9 @@ func (x *step) enterState(name string) {
 	x.s.Tasks = pendingNotifications(x.s.Tasks)
 	delete(x.s.Values, name) // outputs of an earlier visit are obsolete
 	delete(x.s.Whole, name)
+	if x.s.Redeploy == nil {
+		delete(x.s.Collected, name)
+	}
 	x.s.Path = append(x.s.Path, Visited{State: name, Visit: x.s.Visit, In: x.now})
 	x.trimPath()
 	x.emit(events.StateEntered, events.Happening{State: name, Visit: x.s.Visit})
@@ -229,6 +232,7 @@ func (x *step) recordStateExit(outcome string, err *events.TaskError, to string)
 	if v, ok := x.s.Values[x.s.At].(map[string]any); ok {
 		h.Outputs = v
 	}
+	h.Outputs = x.s.withCollected(x.s.At, h.Outputs)
 	x.emit(events.StateLeft, h)
 	x.recordChecks(outcome, err, to)
 	x.releaseLocksNotUsedBy(to)

@@ -66,11 +66,15 @@ func (y *probeStep) unrecordedPath(ref []string) string {
 		now, then := declared.States[state], recorded.States[state]
 		return now != nil && then != nil && now.Parallel[branch] != nil && then.Parallel[branch] == nil
 	}
+	isNewApprovalInput := func(state, input string) bool {
+		now := declared.States[state]
+		return now != nil && now.Approval != nil && now.Approval.Inputs[input] != nil && y.s.Collected[state][input] == nil && y.s.Visits[state] > 0
+	}
 	switch {
 	case declared.States[ref[0]] != nil && recorded.States[ref[0]] == nil, isNewBranch(y.s.At, ref[0]):
 		return ref[0]
 	case len(ref) == 1:
-	case ref[0] == "inputs" && declared.Inputs[ref[1]] != nil && recorded.Inputs[ref[1]] == nil, isNewBranch(ref[0], ref[1]):
+	case ref[0] == "inputs" && declared.Inputs[ref[1]] != nil && recorded.Inputs[ref[1]] == nil, isNewBranch(ref[0], ref[1]), isNewApprovalInput(ref[0], ref[1]):
 		return ref[0] + "." + ref[1]
 	case ref[0] == workflows.DeployedScope && y.s.Reads[ref[1]] == nil:
 		return fmt.Sprintf("deployed(%q)", ref[1])

@@ -130,6 +130,7 @@ func (d Definitions) guardApproval(g record.Guard, env string) *workflows.Approv
 		return &workflows.Approval{Quorum: []*workflows.Seat{{Role: workflows.AdministratorR, Count: 1}}}
 	}
 	a := *w.Spec.States[g.State].Approval
+	a.Inputs = nil // the original deployment is restored, with the values that it had
 	if len(a.Environments) > 0 {
 		a.Environments = []string{env}
 	}
@@ -164,7 +165,7 @@ func (x *step) startRedeploy(start *record.Start) (initial string, err error) {
 	s, r := x.s, new(*start.Redeploy)
 	s.Redeploy, s.Values, s.Reads, s.KeptVotes = r, from.Values, from.Reads, from.Given
 	s.Authors, s.AuthorsSet, s.AuthorsOf, s.Unsaid, s.People, s.Groups = from.Authors, from.AuthorsSet, from.AuthorsOf, from.Unsaid, from.People, from.Groups
-	s.Opener, s.Declared = from.Opener, from.Declared
+	s.Opener, s.Declared, s.Collected = from.Opener, from.Declared, from.Collected
 	s.Subject, s.Source, s.Built, s.Ancestry, s.Attested = from.Subject, from.Source, from.Built, from.Ancestry, from.Attested
 	s.Signatures = from.Signatures
 	if err := x.checkRollbackAllowed(); err != nil {

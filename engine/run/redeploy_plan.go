@@ -29,7 +29,8 @@ func PrepareRedeploy(d Definitions, o Original, r record.Redeploy) (start record
 		w = d.original
 	}
 	inherited := State{Values: maps.Clone(s.Values), Reads: s.Reads, Authors: s.Authors, AuthorsSet: s.AuthorsSet, AuthorsOf: s.AuthorsOf, Unsaid: s.Unsaid, Opener: s.Opener, Declared: s.Declared,
-		People: maps.Clone(s.People), Groups: maps.Clone(s.Groups), Subject: s.Subject, Source: s.Source, Built: maps.Clone(s.Built), Ancestry: s.Ancestry, Attested: s.Attested, Signatures: s.Signatures}
+		People: maps.Clone(s.People), Groups: maps.Clone(s.Groups), Subject: s.Subject, Source: s.Source, Built: maps.Clone(s.Built), Ancestry: s.Ancestry, Attested: s.Attested, Signatures: s.Signatures,
+		Collected: s.Collected}
 	given := s.Given
 	if earlier := s.Redeploy; earlier != nil {
 		r.Path, r.With, r.Guards = earlier.Path, earlier.With, earlier.Guards
@@ -135,6 +136,9 @@ func parentScope(d Definitions, s *State) record.Values {
 		}
 	}
 	maps.Copy(scope, s.Values)
+	for state, values := range s.Collected {
+		scope[state] = map[string]any(values)
+	}
 	if len(s.Reads) > 0 {
 		scope[workflows.DeployedScope] = (&step{s: s}).deployedScope()
 	}

@@ -52,15 +52,18 @@ func (x *step) scopeLookup(extra map[string]any) func(string) (any, bool) {
 }
 
 // stateOutputs returns the outputs of a state. For a completed approval, they are
-// its active votes.
+// its active votes and the values that it collected.
 func (x *step) stateOutputs(state string) (any, bool) {
 	if v, ok := x.s.Values[state]; ok {
 		return v, true
 	}
 	for _, a := range slices.Backward(x.s.Given) {
 		if a.State == state && a.Visit == x.s.Visits[state] && !a.Implicit && a.Step == 0 && x.s.Core >= coreVersionResults {
-			return map[string]any{"approvals": x.votesScope(a.Said)["approvals"]}, true
+			return x.s.withCollected(state, map[string]any{"approvals": x.votesScope(a.Said)["approvals"]}), true
 		}
+	}
+	if values := x.s.Collected[state]; values != nil && x.s.Redeploy != nil {
+		return map[string]any(values), true
 	}
 	return nil, false
 }

@@ -120,6 +120,8 @@ type State struct {
 
 	RemindedAt int64 `json:"remindedAt,omitempty"` // when the last reminder to review an emergency override was sent
 
+	Collected map[string]record.Values `json:"collected,omitempty"` // by approval state: the values that it collected; a rollback or restart has those of the original run
+
 	Redeploy     *record.Redeploy                 `json:"redeploy,omitempty"`     // set for a rollback or restart
 	KeptVotes    []*Approval                      `json:"keptVotes,omitempty"`    // for a restart: the approvals of the live deployment, until they are used
 	EventAt      int64                            `json:"eventAt,omitempty"`      // the timestamp that the sender gave the event that started the run
@@ -420,6 +422,8 @@ type Decision struct {
 	Content   string   `json:"content,omitempty"`   // digest of the content decided on; if empty, that of the approval
 	Stale     bool     `json:"stale,omitempty"`     // the content has changed since the decision
 	Kept      bool     `json:"kept,omitempty"`      // a restart inherited the decision from the live deployment
+
+	Inputs record.Values `json:"inputs,omitempty"` // for an approval: the values of the approval's inputs, with defaults; never modified in place
 }
 
 // Held describes why a run is stuck in its state, such as an expression that cannot
@@ -524,7 +528,7 @@ func (s *State) cloneProgress(c *State) {
 	c.People, c.Unsaid, c.Built = cloneMap(s.People), cloneMap(s.Unsaid), cloneMap(s.Built)
 	c.Groups, c.Ancestry, c.Reads, c.Orders = cloneMap(s.Groups), cloneMap(s.Ancestry), cloneMap(s.Reads), cloneMap(s.Orders)
 	c.Tracked, c.Rechecks, c.FailedChecks, c.Preempted = cloneMap(s.Tracked), cloneMap(s.Rechecks), cloneMap(s.FailedChecks), cloneMap(s.Preempted)
-	c.LabelCommits, c.Identified = cloneMap(s.LabelCommits), cloneMap(s.Identified)
+	c.LabelCommits, c.Identified, c.Collected = cloneMap(s.LabelCommits), cloneMap(s.Identified), cloneMap(s.Collected)
 	c.Doors, c.Proofs, c.Glass, c.Broken = cloneMap(s.Doors), cloneMap(s.Proofs), cloneMap(s.Glass), s.allOverrides()
 	for name, d := range c.Doors {
 		c.Doors[name] = new(*d)

@@ -227,15 +227,24 @@ var errPattern = errors.New("does not match the pattern")
 // *events.InputErrors that lists every problem. If text is set, strings are parsed
 // as the declared type, as on a command line.
 func ReadInputs(wf *workflows.Workflow, given record.Values, text bool) (record.Values, error) {
-	out := record.Values{}
-	var problems []events.InputError
+	out, problems := readDeclaredInputs("the workflow", wf.Spec.Inputs, given, text)
+	if len(problems) > 0 {
+		return nil, &events.InputErrors{Workflow: wf.Metadata.Name, Errors: problems}
+	}
+	return out, nil
+}
+
+// readDeclaredInputs converts inputs to their declared types and adds the defaults.
+// owner names what declares them, for messages.
+func readDeclaredInputs(owner string, declared map[string]*workflows.Input, given record.Values, text bool) (out record.Values, problems []events.InputError) {
+	out = record.Values{}
 	for _, name := range sortedKeys(given) {
-		if wf.Spec.Inputs[name] == nil {
-			problems = append(problems, events.InputError{Input: name, Code: events.InputUnknown, Message: "unknown (" + describeInputs(wf) + ")"})
+		if declared[name] == nil {
+			problems = append(problems, events.InputError{Input: name, Code: events.InputUnknown, Message: "unknown (" + describeInputs(owner, declared) + ")"})
 		}
 	}
-	for _, name := range sortedKeys(wf.Spec.Inputs) {
-		decl := wf.Spec.Inputs[name]
+	for _, name := range sortedKeys(declared) {
+		decl := declared[name]
 		v, ok := given[name]
 		if !ok || v == nil {
 			if decl.Default == nil {
@@ -255,10 +264,7 @@ func ReadInputs(wf *workflows.Workflow, given record.Values, text bool) (record.
 		}
 		out[name] = v
 	}
-	if len(problems) > 0 {
-		return nil, &events.InputErrors{Workflow: wf.Metadata.Name, Errors: problems}
-	}
-	return out, nil
+	return out, problems
 }
 
 // normalizeTimestamp converts a time to the RFC 3339 format that expressions and
@@ -326,11 +332,11 @@ func matchesPattern(pattern, text string) bool {
 	return ok && err == nil
 }
 
-func describeInputs(wf *workflows.Workflow) string {
-	if len(wf.Spec.Inputs) == 0 {
-		return "the workflow has no inputs"
+func describeInputs(owner string, declared map[string]*workflows.Input) string {
+	if len(declared) == 0 {
+		return owner + " has no inputs"
 	}
-	return "the workflow accepts " + joinWords(sortedKeys(wf.Spec.Inputs))
+	return owner + " accepts " + joinWords(sortedKeys(declared))
 }
 
 // renderTitle returns the display title of the run.

@@ -471,6 +471,14 @@ func (p *scriptPlayer) sendDecision(what string, plain []string, named map[strin
 	if len(plain) > 1 {
 		d.Comment = plain[1]
 	}
+	for key, value := range named { // in.NAME=VALUE is an input of the approval
+		if name, ok := strings.CutPrefix(key, "in."); ok {
+			if d.Inputs == nil {
+				d.Inputs = map[string]any{}
+			}
+			d.Inputs[name] = value
+		}
+	}
 	if named["names"] != "" {
 		d.Authors = strings.Split(named["names"], ",")
 	}

@@ -53,7 +53,7 @@ func (s *State) decisionViews() (list []events.DecisionView) {
 	for _, a := range asked {
 		for _, d := range a.Said {
 			list = append(list, events.DecisionView{By: d.User, Roles: d.Roles, Decision: d.Decision, At: fromMillis(d.At), Comment: d.Comment, Via: d.Via,
-				State: a.State, Visit: a.Visit, To: d.To, From: timePtr(d.NotBefore), Stale: d.Stale})
+				State: a.State, Visit: a.Visit, To: d.To, From: timePtr(d.NotBefore), Stale: d.Stale, Inputs: d.Inputs})
 		}
 	}
 	return list
@@ -75,6 +75,9 @@ func Details(d Definitions, s *State, records, now int64) events.RunView {
 		st := events.Step{State: p.State, Visit: p.Visit, Outcome: p.Outcome, EnteredAt: fromMillis(p.In), LeftAt: timePtr(p.Out), Error: p.Error}
 		if out, ok := s.Values[p.State].(map[string]any); ok && p.Visit == s.Visits[p.State] {
 			st.Outputs = out
+		}
+		if p.Visit == s.Visits[p.State] {
+			st.Outputs = s.withCollected(p.State, st.Outputs)
 		}
 		v.Path = append(v.Path, st)
 	}

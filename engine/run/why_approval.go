@@ -60,7 +60,8 @@ func (x *step) explainApproval(a *Approval) events.WaitReason {
 	if x.s.Back != "" {
 		r.Notes = append(r.Notes, render.Capitalize(x.s.Back))
 	}
-	r.Next = []string{fmt.Sprintf("penstock approve %s %s", x.s.ID, a.State), fmt.Sprintf("penstock reject %s %s", x.s.ID, a.State)}
+	x.explainInputs(a, &r)
+	r.Next = []string{x.approveCommand(a), fmt.Sprintf("penstock reject %s %s", x.s.ID, a.State)}
 	if spec := x.approvalSpec(a); len(r.Can) == 0 && spec != nil && slices.Contains(spec.Exclude, "authors") && (!x.authorsKnown() || x.s.AuthorsOf != "") {
 		r.Next = []string{fmt.Sprintf("penstock authors %s USER… (names the authors; requires run.authors)", x.s.ID), fmt.Sprintf("penstock cancel %s", x.s.ID)}
 	}

@@ -117,7 +117,7 @@ func Explain(d Definitions, s *State, records, now int64) events.WhyView {
 		v.Ended = append(v.Ended, line)
 		for _, d := range v.Run.Decisions {
 			if d.State == p.State && d.Visit == p.Visit && d.Decision == events.Approve {
-				v.Ended = append(v.Ended, fmt.Sprintf("%s (%s) approved at %s%s", d.By, rolesText(d.Roles), render.Clock{}.Time(d.At), prefixIfSet(": ", d.Comment)))
+				v.Ended = append(v.Ended, fmt.Sprintf("%s (%s) approved at %s%s%s", d.By, rolesText(d.Roles), render.Clock{}.Time(d.At), prefixIfSet(" with ", render.Inputs(d.Inputs)), prefixIfSet(": ", d.Comment)))
 			}
 		}
 	}

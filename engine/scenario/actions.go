@@ -272,7 +272,7 @@ func (w *simulation) userActionInput(i int, p *workflows.PersonAct) (*aggregate,
 		in.Hold = &events.HoldEnvironment{ID: id, Environment: place, Reason: p.Comment}
 		return w.getOrCreateAggregate(record.Environment, w.catalog.Known(place)), in, what + place
 	}
-	d := &events.Decide{ID: id, Comment: p.Comment, To: p.To}
+	d := &events.Decide{ID: id, Comment: p.Comment, To: p.To, Inputs: p.Inputs}
 	var state, what string
 	for _, c := range []struct{ verb, state, decision string }{{"approves", p.Approves, events.Approve}, {"rejects", p.Rejects, events.Reject},
 		{"requests changes at", p.RequestsChanges, events.RequestChanges}, {"withdraws from", p.Withdraws, events.Withdraw},

@@ -397,9 +397,11 @@ func (g *generator) candidateValues(name string, t workflows.Type) []any {
 // by one or all eligible users, and cancellation.
 func (g *generator) varyDecisions(s *workflows.Scenario, path string, at time.Duration, add func(func(*workflows.ScenarioSpec))) {
 	var can []string
+	var inputs map[string]any
 	for _, reason := range PlayUntil(g.catalog, s, at).Waiting {
 		if reason.Content != "" && reason.State == path {
 			can = slices.DeleteFunc(slices.Clone(reason.Can), func(who string) bool { return !g.users[who] })
+			inputs = approvalPlaceholders(reason.Inputs)
 		}
 	}
 	on := func(p *workflows.PersonAct) bool {
@@ -414,7 +416,7 @@ func (g *generator) varyDecisions(s *workflows.Scenario, path string, at time.Du
 		add(func(spec *workflows.ScenarioSpec) { spec.People = people })
 	}
 	approves := func(user string, at workflows.Duration) *workflows.PersonAct {
-		return &workflows.PersonAct{At: at, User: user, Approves: path}
+		return &workflows.PersonAct{At: at, User: user, Approves: path, Inputs: inputs}
 	}
 	acts(approves)
 	acts(approves, can...)

@@ -4,13 +4,29 @@ import (
 	"regexp/syntax"
 	"strings"
 
+	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
 // placeholderInputs returns a valid value for each required input of a workflow.
-func placeholderInputs(wf *workflows.Workflow) map[string]any {
+func placeholderInputs(wf *workflows.Workflow) map[string]any { return placeholdersFor(wf.Spec.Inputs) }
+
+// approvalPlaceholders returns a valid value for each required input of an approval, or
+// nil if it has none.
+func approvalPlaceholders(inputs []events.InputView) map[string]any {
+	declared := map[string]*workflows.Input{}
+	for _, in := range inputs {
+		declared[in.Name] = &workflows.Input{Type: in.Type, Pattern: in.Pattern, Enum: in.Enum, Default: in.Default}
+	}
+	if values := placeholdersFor(declared); len(values) > 0 {
+		return values
+	}
+	return nil
+}
+
+func placeholdersFor(inputs map[string]*workflows.Input) map[string]any {
 	out := map[string]any{}
-	for name, in := range wf.Spec.Inputs {
+	for name, in := range inputs {
 		switch {
 		case in.Default != nil:
 		case len(in.Enum) > 0:

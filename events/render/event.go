@@ -107,7 +107,7 @@ func approvalEvent(eventType string, h *events.Happening, c Clock) string {
 	case events.ApprovalReminded:
 		return "Reminder: approval requested" + request
 	case events.ApprovalDecided:
-		return decided(h, c)
+		return decided(h, c) + optional(" (inputs: ", Inputs(h.Inputs), ")")
 	case events.ApprovalRefused:
 		return "Did not count " + h.By + "'s " + decisionNoun(h.Decision) + detail(h.Reason)
 	case events.ApprovalStale:

@@ -393,6 +393,9 @@ func (d *differ) diffApproval(a, b *workflows.Approval) {
 	d.diffSet(a.Binds, b.Binds, neutralFormat("the approval is bound to %s"), weakeningFormat("the approval is no longer bound to %s"))
 	diffQuantity(d, "expires", a.Expires, b.Expires, true, false, false)
 	d.diffReminders(a.Remind, b.Remind)
+	for _, name := range unionKeys(a.Inputs, b.Inputs) {
+		d.withPlace(d.place+", input "+name, func() { d.diffInput(a.Inputs[name], b.Inputs[name]) })
+	}
 }
 
 func describeExcluded(who string) string {

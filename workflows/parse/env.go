@@ -201,6 +201,9 @@ func stateFields(c *workflows.Catalog, sh *typeProvider, s *workflows.State) map
 			fields["event"] = cel.DynType
 		}
 	case "approval":
+		for name, input := range s.Approval.Inputs {
+			fields[name] = celType(workflows.Type(input.Type))
+		}
 		fields["approvals"] = cel.ListType(decisionType)
 	case "task", "deploy", "workflow":
 		return outputTypes(c, &s.Body)

@@ -201,7 +201,9 @@ func withWorkflowRules(w, source *workflows.Workflow) *workflows.Workflow {
 		w.Spec.States[name] = st
 		st.Gate, st.Body = from.Gate, withStepApprovals(st.Body, from.Body)
 		if st.Approval != nil && from.Approval != nil {
-			st.Approval = from.Approval
+			approval := *from.Approval
+			approval.Inputs = st.Approval.Inputs // the recorded decisions have values only for these
+			st.Approval = &approval
 		}
 		st.Parallel = maps.Clone(st.Parallel)
 		for key, branch := range st.Parallel {

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"maps"
 	"time"
@@ -146,8 +147,32 @@ func (s *Service) decideApproval(ctx context.Context, who Principal, req events.
 	if at := time.UnixMilli(s.o.Owner.Now()).Add(maxDecisionValidity); req.NotAfter.IsZero() || req.NotAfter.After(at) {
 		req.NotAfter = at
 	}
+	var err error
+	if req.Inputs, err = storableInputs(req.Inputs); err != nil {
+		return events.Answer{}, err
+	}
 	return s.sendRunCommand(ctx, who, req.ID, &req.Run, record.Input{Kind: record.InDecide, Decide: &req})
 }
+
+// storableInputs returns the inputs of a decision as a replay will read them from its
+// record, where all numbers are floating-point. Larger integers can be sent as strings.
+func storableInputs(inputs map[string]any) (stored map[string]any, err error) {
+	encoded, err := json.Marshal(inputs)
+	if err == nil {
+		err = json.Unmarshal(encoded, &stored)
+	}
+	switch {
+	case err != nil:
+		return nil, requestErrorf(events.CodeInvalid, "invalid inputs: %v", err)
+	case len(encoded) > maxDecisionInputBytes:
+		return nil, requestErrorf(events.CodeInvalid, "the inputs are too large (%d bytes of JSON; the limit is %d)", len(encoded), maxDecisionInputBytes)
+	}
+	return stored, nil
+}
+
+// maxDecisionInputBytes limits the inputs of a decision, which every later record of
+// the run repeats.
+const maxDecisionInputBytes = 4 << 10
 
 // sendRunCommand sends a command to a run. name points to the command's run field,
 // which is expanded to the full ID. id is the command's idempotency key.

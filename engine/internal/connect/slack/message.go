@@ -168,6 +168,9 @@ func describeRequirements(run *events.RunView, open *events.WaitReason) []string
 			all = append(all, "Remaining condition: "+escapeLine(r.Residual))
 		}
 	}
+	if len(open.Inputs) > 0 {
+		all = append(all, "• "+escapeLine(render.ApprovalInputs(open.Inputs, open.Values)), "Approve in the console, or with `penstock approve "+escapeLine(run.ID)+" --input NAME=VALUE`.")
+	}
 	if len(open.Have) > 0 {
 		all = append(all, "*Decisions*")
 	}
@@ -218,6 +221,9 @@ func (a *App) approvalButtons(run *events.RunView, open *events.WaitReason, comm
 	all := []slack.BlockElement{
 		slack.NewButtonBlockElement(actionApprove, toJSON(target), plainText("Approve")).WithStyle(slack.StylePrimary).WithConfirm(confirm),
 		slack.NewButtonBlockElement(actionReject, reject, plainText("Reject…")).WithStyle(slack.StyleDanger),
+	}
+	if len(open.Inputs) > 0 { // a click cannot provide values
+		all = all[1:]
 	}
 	if to := a.opts.Link(run.ID); to != "" {
 		all = append(all, slack.NewButtonBlockElement(actionOpen, "", plainText("Open")).WithURL(to))

@@ -393,7 +393,7 @@ func (r *Run) taskFinished(at time.Time, rec *record.Record, h *events.Happening
 }
 
 func (r *Run) addVote(at time.Time, rec *record.Record, h *events.Happening) {
-	d := events.DecisionView{By: h.By, Roles: h.Roles, Decision: h.Decision, At: at, Comment: h.Comment, State: h.State, To: h.To, From: h.At}
+	d := events.DecisionView{By: h.By, Roles: h.Roles, Decision: h.Decision, At: at, Comment: h.Comment, State: h.State, To: h.To, From: h.At, Inputs: h.Inputs}
 	if rec.In.Decide != nil {
 		d.Via = rec.In.Decide.Via
 	}

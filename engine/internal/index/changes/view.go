@@ -77,7 +77,7 @@ func describeRedeploy(st *run.State, v *events.Change) {
 			if !d.Kept || approval.Stale || d.Stale || d.Lapsed != "" || changed || d.Decision != events.Approve && d.Decision != events.Defer {
 				continue
 			}
-			v.Approvals = append(v.Approvals, events.DecisionView{By: d.User, Roles: d.Roles, Decision: d.Decision, At: time.UnixMilli(d.At).UTC(),
+			v.Approvals = append(v.Approvals, events.DecisionView{By: d.User, Roles: d.Roles, Inputs: d.Inputs, Decision: d.Decision, At: time.UnixMilli(d.At).UTC(),
 				Comment: d.Comment, Via: d.Via, State: approval.State, Kept: true})
 		}
 	}
