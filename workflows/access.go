@@ -120,7 +120,9 @@ func (c *Catalog) sufficientActions(action string, r Resource) (ways []sufficien
 func (c *Catalog) approvalResources(w *Workflow) (found []Resource) {
 	for _, s := range w.Ordered() {
 		if s.Approval != nil {
-			found = append(found, ApprovalOf(w, s.Approval.Environments))
+			for _, a := range w.approvalVariants(s.Approval) {
+				found = append(found, ApprovalOf(w, a.Environments))
+			}
 		}
 	}
 	names, _ := c.Enters(w)

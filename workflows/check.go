@@ -94,6 +94,7 @@ type docChecker struct {
 	*Checker
 	reading        *Reading
 	origin         Pos
+	workflow       *Workflow // set by checkWorkflow
 	problems       []Problem
 	rrulesExpanded int // recurrence rules expanded so far
 }

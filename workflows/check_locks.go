@@ -45,19 +45,28 @@ func (cs lockOrders) addWorkflow(f *flowGraph) {
 		if d == nil || d.Strategy != "canary" || !f.reachable[i] || d.Environment == "" {
 			continue
 		}
-		sp := f.Follow(f.deploymentUnfinished(i))
-		for j, other := range f.states {
-			if !sp.May(j, true) {
+		for inputs := range f.workflow.bindings(environmentInput(d.Environment)) {
+			cs.addCanary(f, i, inputs)
+		}
+	}
+}
+
+// addCanary records the requests of a run with the given inputs while the canary in
+// state i is unfinished.
+func (cs lockOrders) addCanary(f *flowGraph, i int, inputs map[string]any) {
+	s, sp := f.states[i], f.Follow(f.deploymentUnfinished(i))
+	held := bindPlace(s.Rollout().Environment, inputs)
+	for j, other := range f.states {
+		if !sp.May(j, true) {
+			continue
+		}
+		for _, a := range f.lockRequests(other, inputs) {
+			key := [2]string{held, a.environment}
+			if _, known := cs[key]; known || len(cs) >= maxLockOrders || a.child == "" && a.environment == held {
 				continue
 			}
-			for _, a := range f.lockRequests(other) {
-				key := [2]string{d.Environment, a.environment}
-				if _, known := cs[key]; known || len(cs) >= maxLockOrders || a.child == "" && a.environment == d.Environment {
-					continue
-				}
-				cs[key] = lockOrder{workflow: f.workflow.Metadata.Name, held: d.Environment, requested: a.environment, holder: s.Name, state: other.Name,
-					child: a.child, describePath: func() string { return f.Told(sp.Way(j, true), j) }}
-			}
+			cs[key] = lockOrder{workflow: f.workflow.Metadata.Name, held: held, requested: a.environment, holder: s.Name, state: other.Name,
+				child: a.child, describePath: func() string { return f.Told(sp.Way(j, true), j) }}
 		}
 	}
 }
@@ -66,7 +75,7 @@ func (cs lockOrders) addWorkflow(f *flowGraph) {
 // run.
 type lockRequest struct{ environment, child string }
 
-func (f *flowGraph) lockRequests(s *State) []lockRequest {
+func (f *flowGraph) lockRequests(s *State, inputs map[string]any) []lockRequest {
 	var found []lockRequest
 	for _, b := range s.Bodies() {
 		if b.Workflow != nil {
@@ -78,14 +87,14 @@ func (f *flowGraph) lockRequests(s *State) []lockRequest {
 		if d := b.Rollout(); d != nil && d.Resume != "" || f.catalog.isPlanTask(b) {
 			continue
 		}
-		places, _ := f.catalog.bodyEnvironments(b, s.ForEach)
+		places, _ := f.catalog.bodyEnvironments(b.bindInputs(inputs), s.ForEach)
 		for _, name := range places {
 			found = append(found, lockRequest{environment: name})
 		}
 	}
 	for _, name := range s.Compensate {
 		if of := f.workflow.Spec.States[name]; of != nil && of.Compensate == nil {
-			found = append(found, f.lockRequests(of)...)
+			found = append(found, f.lockRequests(of, inputs)...)
 		}
 	}
 	return found

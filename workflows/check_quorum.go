@@ -197,7 +197,12 @@ func (k *docChecker) checkApprovalRules(w *Workflow) {
 	for _, s := range w.Ordered() {
 		for at, a := range s.Approvals() {
 			at = Join("spec.states", s.Name) + "." + at
-			k.warnUnsatisfiableRule(at+".rule", a.Rule, w.Metadata.Name, k.approversOf(w, a))
+			before := len(k.problems)
+			for _, variant := range w.approvalVariants(a) {
+				if len(k.problems) == before {
+					k.warnUnsatisfiableRule(at+".rule", a.Rule, w.Metadata.Name, k.approversOf(w, variant))
+				}
+			}
 			if r := a.Reject; r != nil && r.Program != nil && !slices.ContainsFunc(r.Program.Refs(), func(ref []string) bool { return ref[0] == "rejections" }) {
 				k.warnAtKey(at+".reject", "reads-no-rejections", "use a condition such as rejections.size() > 1; for other conditions, use a gate or onExpire",
 					"reject is evaluated when a user rejects, but this condition does not read rejections")

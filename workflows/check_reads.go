@@ -60,6 +60,7 @@ func (r *readChecker) checkStateReads(i int, s *State) {
 	for path, b := range s.Bodies() {
 		places := r.staticEnvironments(b, s.ForEach)
 		for at, of := range allExpressions(path, b) {
+			r.checkItemReads(at, of, s.ForEach)
 			if r.checkEnvReads(at, of, places); strings.HasPrefix(at, path+".undo.") {
 				r.checkUndoReads(i, at, of)
 			} else {

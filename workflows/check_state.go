@@ -110,16 +110,20 @@ func (k *docChecker) checkBody(w *Workflow, path string, b *Body, each *ForEach,
 	}
 }
 
-// checkBodyEnvironment checks that the environment of a body is a known name or the
-// variable of the enclosing forEach.
+// checkBodyEnvironment checks that the environment of a body is a known name, an enum
+// input, or the member of the enclosing forEach or one of its fields.
 func (k *docChecker) checkBodyEnvironment(path, environment string, each *ForEach) {
 	if !strings.Contains(environment, "${{") {
 		requireKnownKey(k, path, refEnvironment, environment, k.catalog.Environments)
 		return
 	}
-	switch {
+	switch input := fieldRef(environment, "inputs"); {
+	case input != "":
+		k.checkEnvironmentInput(k.workflow, path, input)
 	case each == nil:
-		k.errorAtValue(path, "wrong-value", "an expression is allowed only inside forEach, where it must be the forEach variable", "environment must be a name, not an expression")
+		k.errorAtValue(path, "wrong-value", "the only expressions allowed are an enum input, as in '${{ inputs.env }}', and the variable of a forEach", "environment must be a name, not an expression")
+	case each.HasObjects():
+		k.checkMemberEnvironment(path, environment, each)
 	case !isMemberRef(environment, each.As):
 		k.errorAtValue(path, "wrong-value", "use '${{ "+each.As+" }}'", "environment must be a name or the forEach variable alone")
 	}

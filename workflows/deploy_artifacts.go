@@ -57,12 +57,16 @@ func (k *docChecker) checkParallelArtifacts(path string, branches []*Branch) {
 		if b.Deploy == nil {
 			continue
 		}
-		environment := k.catalog.Known(b.Deploy.Environment)
-		if other := first[environment]; other == nil {
-			first[environment] = b
-		} else if len(b.Deploy.Artifacts)+len(other.Deploy.Artifacts) > 0 {
-			k.errorAtKey(Join(path+".parallel", b.Name)+".deploy", "misplaced-key", "list all names under artifacts in one deployment",
-				"branches %q and %q deploy artifacts to %s at the same time, so one would overwrite the other", other.Name, b.Name, b.Deploy.Environment)
+		places, _ := k.catalog.bodyEnvironments(&b.Body, nil)
+		for _, place := range places {
+			environment := k.catalog.Known(place)
+			if other := first[environment]; other == nil {
+				first[environment] = b
+			} else if other != b && len(b.Deploy.Artifacts)+len(other.Deploy.Artifacts) > 0 {
+				k.errorAtKey(Join(path+".parallel", b.Name)+".deploy", "misplaced-key", "list all names under artifacts in one deployment",
+					"branches %q and %q deploy artifacts to %s at the same time, so one would overwrite the other", other.Name, b.Name, place)
+				break
+			}
 		}
 	}
 }

@@ -251,8 +251,10 @@ func (x *expander) describeEnvironment(path, name, as string) {
 	if member := MemberName(name, as, ""); member != name {
 		return // expandForEach describes each member
 	}
-	if e := x.catalog.Environment(name); e != nil {
-		x.addComment(path, e.Words(x.catalog, x.workflow.Metadata.Name)...)
+	for inputs := range x.workflow.bindings(environmentInput(name)) {
+		if e := x.catalog.Environment(bindPlace(name, inputs)); e != nil {
+			x.addComment(path, e.Words(x.catalog, x.workflow.Metadata.Name)...)
+		}
 	}
 }
 
@@ -300,9 +302,11 @@ func (x *expander) expandApproval(path string, a *Approval) {
 		}
 	}
 	for _, name := range a.Environments {
-		if e := x.catalog.Environment(name); e != nil {
-			for _, line := range e.describeRules(x.catalog, x.workflow.Metadata.Name) {
-				x.addComment(path, line)
+		for inputs := range x.workflow.bindings(environmentInput(name)) {
+			if e := x.catalog.Environment(bindPlace(name, inputs)); e != nil {
+				for _, line := range e.describeRules(x.catalog, x.workflow.Metadata.Name) {
+					x.addComment(path, line)
+				}
 			}
 		}
 	}

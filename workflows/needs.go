@@ -62,7 +62,9 @@ func (n *needsCollector) addWorkflow(w *Workflow) {
 		path := Join("spec.states", s.Name)
 		for at, a := range s.Approvals() {
 			for i, name := range a.Environments {
-				n.addEnvironment(name, indexPath(path+"."+at+".environments", i))
+				for inputs := range w.bindings(environmentInput(name)) {
+					n.addEnvironment(bindPlace(name, inputs), indexPath(path+"."+at+".environments", i))
+				}
 			}
 			for i, seat := range a.Quorum {
 				n.addRole(seat.Role, indexPath(path+"."+at+".quorum", i)+".role")

@@ -120,13 +120,13 @@ func (c *Catalog) resourceEnvironments(r Resource) (names []string, open bool) {
 		for _, s := range w.Spec.States {
 			for _, b := range s.Bodies() {
 				found, more := c.bodyEnvironments(b, s.ForEach)
+				found = append(found, b.choicePlaces()...) // a run spans all choices, whichever one it was started with
 				names, open = append(names, found...), open || more || b.Workflow != nil && c.Workflows[b.Workflow.Name] == nil
 			}
 		}
 		for _, f := range w.Spec.Finally {
-			if f.Environment != "" {
-				names = append(names, f.Environment)
-			}
+			found, more := c.bodyEnvironments(&Body{Activity: f.Activity}, nil)
+			names, open = slices.Concat(names, found, f.EnvironmentChoices), open || more
 		}
 	}
 	slices.Sort(names)

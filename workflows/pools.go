@@ -59,7 +59,9 @@ func (c *Catalog) Unclaimed(w *Workflow) (pools []string) {
 	}
 	for _, s := range w.Spec.States {
 		for _, b := range s.Bodies() {
-			add(b.Pool)
+			for _, bound := range s.ForEach.itemBodies(b) {
+				add(bound.Pool)
+			}
 		}
 	}
 	for _, f := range w.Spec.Finally {
@@ -108,9 +110,12 @@ func (c *Catalog) Unserved(w *Workflow, serves Serves) (warnings []Problem) {
 		}
 		pool := cmp.Or(a.Pool, events.DefaultPool)
 		warn := func(what string) {
-			warnings = append(warnings, Problem{Pos: w.Origin.Pos, Path: path, Warning: true, Code: "no-worker",
-				Message: fmt.Sprintf("%s would wait or fail: no live worker %s in pool %s", called, what, pool),
-				Hint:    "run penstock status to list the workers"})
+			message := fmt.Sprintf("%s would wait or fail: no live worker %s in pool %s", called, what, pool)
+			if slices.ContainsFunc(warnings, func(p Problem) bool { return p.Message == message }) { // several members can share a pool
+				return
+			}
+			warnings = append(warnings, Problem{Pos: w.Origin.Pos, Path: path, Warning: true, Code: "no-worker", Message: message,
+				Hint: "run penstock status to list the workers"})
 		}
 		if !serves(pool, a.Task, "") {
 			warn("runs tasks of kind " + a.Task)
@@ -135,7 +140,9 @@ func (c *Catalog) Unserved(w *Workflow, serves Serves) (warnings []Problem) {
 	}
 	for _, s := range w.Ordered() {
 		for path, b := range s.Bodies() {
-			checkBody(path, b, s.ForEach)
+			for _, bound := range s.ForEach.itemBodies(b) {
+				checkBody(path, bound, s.ForEach)
+			}
 		}
 	}
 	return warnings

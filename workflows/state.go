@@ -340,6 +340,15 @@ func (c *Catalog) bodyEnvironments(b *Body, each *ForEach) (found []string, open
 	switch {
 	case name == "":
 		return nil, false
+	case fieldRef(name, "inputs") != "":
+		return b.choicePlaces(), len(b.EnvironmentChoices) == 0
+	case each != nil && each.HasObjects() && fieldRef(name, each.As) != "":
+		for _, bound := range each.itemBodies(b) {
+			if place := bound.Doing().Environment; bound.rawEnvironment() != name && !slices.Contains(found, place) {
+				found = append(found, place)
+			}
+		}
+		return found, each.Items == nil
 	case each == nil || !isMemberRef(name, each.As):
 		return []string{b.Doing().Environment}, false
 	case each.Environments == nil:

@@ -11,7 +11,7 @@ import (
 
 // Approval waits for users to approve or reject.
 type Approval struct {
-	Environments []string `yaml:"environments" json:"environments,omitempty"` // environments whose require rules must also pass
+	Environments []string `yaml:"environments" json:"environments,omitempty"` // environments whose require rules must also pass: names, or an enum input as ${{ inputs.NAME }}
 	Quorum       []*Seat  `yaml:"quorum" json:"quorum,omitempty" validate:"dive"`
 	Rule         *Expr    `yaml:"rule" json:"rule,omitempty"`       // CEL: a condition that must be true in addition to the quorum
 	Reject       *Expr    `yaml:"reject" json:"reject,omitempty"`   // CEL: when rejections end the approval; default: on the first rejection
@@ -142,29 +142,23 @@ func (a *Approval) summary() []string { return a.Words() }
 // check verifies that the approval can be granted and that it expires.
 func (a *Approval) check(k *docChecker, w *Workflow, path string) {
 	at := path + ".approval"
-	rules := 0
-	for i, name := range a.Environments {
-		if !k.requireEnvironmentOrFlag(indexPath(at+".environments", i), name) {
-			rules++ // assume that the unknown environment has rules, to avoid a follow-on error
-			continue
-		}
-		if place := k.flagIfOnlyReleased(w, name); place != "" {
-			k.warnAtValue(indexPath(at+".environments", i), "approves-no-release", "use "+place, "this approves deployments to %s, but workflow %q only releases a flag there", name, w.Metadata.Name)
-		}
-		e := k.catalog.Environment(name)
-		rules += len(e.Spec.Require)
-		for _, p := range k.catalog.Policies {
-			if p.Matches(e, w.Metadata.Name) {
-				rules += len(p.Spec.Require)
+	resolvable := k.checkApprovalEnvironmentInput(w, at, a)
+	// forEachChoice runs a check for each environment that the input can select, and
+	// stops at the first one with an error.
+	forEachChoice := func(check func(inputs map[string]any)) {
+		input, first := a.environmentInput(), len(k.problems)
+		for inputs := range w.bindings(input) {
+			if !resolvable || slices.ContainsFunc(k.problems[first:], func(p Problem) bool { return !p.Warning }) {
+				break
+			}
+			before := len(k.problems)
+			check(inputs)
+			for i := before; inputs != nil && i < len(k.problems); i++ {
+				k.problems[i].Message += fmt.Sprintf(" if input %q is %s", input, inputs[input])
 			}
 		}
-		if slices.Contains(a.Environments[:i], name) {
-			k.errorAtValue(indexPath(at+".environments", i), "repeated-name", "", "%q is listed twice", name)
-		}
 	}
-	if len(a.Quorum) == 0 && a.Rule == nil && rules == 0 {
-		k.errorAtKey(at, "asks-nobody", "add a quorum or a rule", "the approval has no requirements")
-	}
+	forEachChoice(func(inputs map[string]any) { k.checkApprovalRequirements(w, at, a, inputs) })
 	if a.Expires == 0 {
 		k.warnAtKey(at, "never-expires", "add an expiry, such as expires: 24h", "the approval never expires")
 	}
@@ -182,7 +176,58 @@ func (a *Approval) check(k *docChecker, w *Workflow, path string) {
 	}
 	k.checkApprovalInputs(at, a)
 	k.checkReminders(at, a)
-	k.checkQuorum(w, at, a)
+	forEachChoice(func(inputs map[string]any) {
+		if inputs == nil { // checkQuorum finds the approval of a step by its address
+			k.checkQuorum(w, at, a)
+		} else {
+			k.checkQuorum(w, at, a.bindInputs(inputs))
+		}
+	})
+}
+
+// checkApprovalEnvironmentInput checks the input that selects an environment of an
+// approval, and reports whether it is valid or absent.
+func (k *docChecker) checkApprovalEnvironmentInput(w *Workflow, at string, a *Approval) bool {
+	for i, place := range a.Environments {
+		switch path, input := indexPath(at+".environments", i), environmentInput(place); {
+		case input == "":
+		case input != a.environmentInput():
+			k.errorAtValue(path, "wrong-value", "add an approval for each input", "only one input can select the environments of an approval")
+			return false
+		case !k.checkEnvironmentInput(w, path, input):
+			return false
+		}
+	}
+	return true
+}
+
+// checkApprovalRequirements checks the environments of an approval in a run with the
+// given inputs, and that the approval requires something.
+func (k *docChecker) checkApprovalRequirements(w *Workflow, at string, a *Approval, inputs map[string]any) {
+	rules := 0
+	for i, written := range a.Environments {
+		name := bindPlace(written, inputs)
+		if !k.requireEnvironmentOrFlag(indexPath(at+".environments", i), name) {
+			rules++ // assume that the unknown environment has rules, to avoid a follow-on error
+			continue
+		}
+		if place := k.flagIfOnlyReleased(w, name); place != "" {
+			k.warnAtValue(indexPath(at+".environments", i), "approves-no-release", "use "+place, "this approves deployments to %s, but workflow %q only releases a flag there", name, w.Metadata.Name)
+		}
+		e := k.catalog.Environment(name)
+		rules += len(e.Spec.Require)
+		for _, p := range k.catalog.Policies {
+			if p.Matches(e, w.Metadata.Name) {
+				rules += len(p.Spec.Require)
+			}
+		}
+		if slices.Contains(a.Environments[:i], written) {
+			k.errorAtValue(indexPath(at+".environments", i), "repeated-name", "", "%q is listed twice", name)
+		}
+	}
+	if len(a.Quorum) == 0 && a.Rule == nil && rules == 0 {
+		k.errorAtKey(at, "asks-nobody", "add a quorum or a rule", "the approval has no requirements")
+	}
 }
 
 // isChildWorkflow reports whether another workflow starts w, in which case w

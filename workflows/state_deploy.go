@@ -15,7 +15,7 @@ import (
 // Deploy deploys an artifact to an environment, or resumes a deployment that another
 // state started.
 type Deploy struct {
-	Environment string           `yaml:"environment" json:"environment,omitempty"`                                                         // inside forEach, it may be ${{ NAME }}, where NAME is the forEach variable
+	Environment string           `yaml:"environment" json:"environment,omitempty"`                                                         // a name, an enum input as ${{ inputs.NAME }}, or inside forEach the member or one of its fields
 	Strategy    string           `yaml:"strategy" json:"strategy,omitempty" validate:"omitempty,oneof=recreate blue-green rolling canary"` // how the new version replaces the old one
 	Artifact    *Data            `yaml:"artifact" json:"artifact,omitempty"`
 	Artifacts   map[string]*Data `yaml:"artifacts" json:"artifacts,omitempty"` // instead of artifact: several artifacts by name. Other names stay at their live version

@@ -9,19 +9,21 @@ import (
 )
 
 // ForEach runs a body for each member of a list, in waves. Its result is a map keyed
-// by member. Exactly one of In and Environments is set.
+// by member. Exactly one of In, Items and Environments is set.
 type ForEach struct {
-	In                *Expr     `yaml:"in" json:"in,omitempty"`                                                // CEL: a list of distinct strings
-	Environments      *Selector `yaml:"environments" json:"environments,omitempty"`                            // the environments with these labels, sorted by name
-	As                string    `yaml:"as" json:"as" validate:"required"`                                      // name of the variable that holds the member
-	Do                *Body     `yaml:"do" json:"do" validate:"required"`                                      // the body to run for each member
-	MaxParallel       int       `yaml:"maxParallel" json:"maxParallel,omitempty" validate:"min=0,max=1000"`    // maximum number of members at a time; default: a whole wave
-	Waves             []any     `yaml:"waves" json:"waves,omitempty"`                                          // wave sizes, of which the last may be "rest"; default: one wave
-	Between           *Between  `yaml:"between" json:"between,omitempty"`                                      // pause between waves
-	OnHold            string    `yaml:"onHold" json:"onHold,omitempty" validate:"omitempty,oneof=wait skip"`   // what to do with a member whose environment is frozen or held: wait (default) or skip
-	StopAfterFailures int       `yaml:"stopAfterFailures" json:"stopAfterFailures,omitempty" validate:"min=0"` // start no more members after this many failures; default: 1, or no limit with minSuccesses
-	FailFast          bool      `yaml:"failFast" json:"failFast,omitempty"`                                    // cancel running members once stopAfterFailures is reached
-	MinSuccesses      int       `yaml:"minSuccesses" json:"minSuccesses,omitempty" validate:"min=0,max=1000"`  // how many members must succeed; the other failures are warnings. Default: all
+	In                *Expr            `yaml:"in" json:"in,omitempty"`                                                // CEL: a list of distinct strings, or of objects if key is set
+	Environments      *Selector        `yaml:"environments" json:"environments,omitempty"`                            // the environments with these labels, sorted by name
+	Items             []map[string]any `yaml:"items" json:"items,omitempty"`                                          // objects that are listed in the file; their fields can select the environment and the pool
+	Key               string           `yaml:"key" json:"key,omitempty"`                                              // the field that names each object; default with items: name
+	As                string           `yaml:"as" json:"as" validate:"required"`                                      // name of the variable that holds the member
+	Do                *Body            `yaml:"do" json:"do" validate:"required"`                                      // the body to run for each member
+	MaxParallel       int              `yaml:"maxParallel" json:"maxParallel,omitempty" validate:"min=0,max=1000"`    // maximum number of members at a time; default: a whole wave
+	Waves             []any            `yaml:"waves" json:"waves,omitempty"`                                          // wave sizes, of which the last may be "rest"; default: one wave
+	Between           *Between         `yaml:"between" json:"between,omitempty"`                                      // pause between waves
+	OnHold            string           `yaml:"onHold" json:"onHold,omitempty" validate:"omitempty,oneof=wait skip"`   // what to do with a member whose environment is frozen or held: wait (default) or skip
+	StopAfterFailures int              `yaml:"stopAfterFailures" json:"stopAfterFailures,omitempty" validate:"min=0"` // start no more members after this many failures; default: 1, or no limit with minSuccesses
+	FailFast          bool             `yaml:"failFast" json:"failFast,omitempty"`                                    // cancel running members once stopAfterFailures is reached
+	MinSuccesses      int              `yaml:"minSuccesses" json:"minSuccesses,omitempty" validate:"min=0,max=1000"`  // how many members must succeed; the other failures are warnings. Default: all
 }
 
 // Selector selects environments by their labels: all of them must match.
@@ -54,6 +56,8 @@ func (f *ForEach) Words() []string {
 		over = "environments with " + formatLabels(f.Environments.Labels)
 	case f.In != nil:
 		over = f.In.Source
+	case f.Items != nil:
+		over = strings.Join(f.itemNames(), ", ")
 	}
 	lines := []string{f.As + " in " + over}
 	if f.Do != nil {
@@ -98,8 +102,14 @@ func (f *ForEach) check(k *docChecker, w *Workflow, path string) {
 	switch {
 	case f.In != nil && f.Environments != nil:
 		k.errorAtKey(path+".environments", "two-lists", "keep one of them", "in and environments cannot both be set")
+	case f.Items != nil && (f.In != nil || f.Environments != nil):
+		k.errorAtKey(path+".items", "two-lists", "keep one of them", "items cannot be combined with in or environments")
+	case f.Key != "" && f.Environments != nil:
+		k.errorAtKey(path+".key", "misplaced-key", "remove it", "key is valid only with in or items")
+	case f.Items != nil:
+		k.checkItems(path, f)
 	case f.In == nil && f.Environments == nil:
-		k.errorAtKey(path, "missing", "add in: inputs.regions, or environments: {labels: {tier: prod}}", "forEach needs in or environments")
+		k.errorAtKey(path, "missing", "add in: inputs.regions, or environments: {labels: {tier: prod}}", "forEach needs in, items or environments")
 	}
 	if f.Environments != nil && len(f.Environments.Labels) > 0 && len(k.catalog.Selected(f.Environments)) == 0 {
 		k.errorAtValue(path+".environments.labels", "selects-nothing", k.labelHint(f.Environments.Labels), "no environment has these labels")

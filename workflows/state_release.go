@@ -12,7 +12,7 @@ import (
 // release that another state started.
 type Release struct {
 	Flag        string    `yaml:"flag" json:"flag,omitempty"`               // name of a Flag
-	Environment string    `yaml:"environment" json:"environment,omitempty"` // the environment whose users get the flag; inside forEach, it may be ${{ NAME }}, where NAME is the forEach variable
+	Environment string    `yaml:"environment" json:"environment,omitempty"` // the environment whose users get the flag; a name, an enum input as ${{ inputs.NAME }}, or inside forEach the member or one of its fields
 	Steps       []*Step   `yaml:"steps" json:"steps,omitempty" validate:"dive"`
 	Analysis    []*Metric `yaml:"analysis" json:"analysis,omitempty" validate:"dive"` // the metrics that analyze steps evaluate
 	Resume      string    `yaml:"resume" json:"resume,omitempty"`                     // the state whose unfinished release continues after the step where it stopped

@@ -13,15 +13,19 @@ import (
 type Activity struct {
 	Task         string            `yaml:"task" json:"task,omitempty"` // a task kind
 	With         map[string]*Data  `yaml:"with" json:"with,omitempty"`
-	Environment  string            `yaml:"environment" json:"environment,omitempty"`     // inside forEach, it may be ${{ NAME }}, where NAME is the forEach variable
+	Environment  string            `yaml:"environment" json:"environment,omitempty"`     // a name, an enum input as ${{ inputs.NAME }}, or inside forEach the member or one of its fields
 	Secrets      []string          `yaml:"secrets" json:"secrets,omitempty"`             // names of the environment's secrets that the task needs
-	Pool         string            `yaml:"pool" json:"pool,omitempty" validate:"max=63"` // the worker pool; default: "default"
+	Pool         string            `yaml:"pool" json:"pool,omitempty" validate:"max=63"` // the worker pool, or with forEach.items a field of the member; default: "default"
 	Outputs      map[string]string `yaml:"outputs" json:"outputs,omitempty"`             // name → Type, a subset of what the kind declares
 	StartTimeout Duration          `yaml:"startTimeout" json:"startTimeout,omitempty"`   // how long to wait for a worker before the outcome is timedOut
 	Timeout      Duration          `yaml:"timeout" json:"timeout,omitempty"`             // how long an attempt may run before the outcome is timedOut
 	Retry        *Retry            `yaml:"retry" json:"retry,omitempty"`
 	RetryOn      []*RetryOn        `yaml:"retryOn" json:"retryOn,omitempty" validate:"dive"` // overrides retry for specific errors; the first matching entry wins
 	Undo         *Undo             `yaml:"undo" json:"undo,omitempty"`                       // the task that reverts this task's effects
+
+	// EnvironmentChoices has the values of the enum input that selects the environment of
+	// the task, deployment or release. Workflow.ResolveEnvironmentInputs sets it.
+	EnvironmentChoices []string `yaml:"-" json:"-"`
 }
 
 // Undo is a task that reverts another task. It uses the same environment, pool and
@@ -94,16 +98,26 @@ func (k *docChecker) checkPool(w *Workflow, path string, b *Body, each *ForEach)
 	if b.Pool != "" {
 		key = "pool"
 	}
+	if each != nil && each.HasObjects() && fieldRef(b.Pool, each.As) != "" {
+		k.checkMemberPools(w, path, b, each)
+		return
+	}
 	if strings.Contains(b.Pool, "${{") {
 		k.warnAtValue(path+".pool", "pool-is-a-name", "add a state or a branch for each pool", "pool must be a name, not an expression; no worker would accept this task")
 	}
+	k.checkPoolAccepts(w, path+"."+key, b.Pool, from, each)
+}
+
+// checkPoolAccepts checks that a pool accepts the tasks of a body in each of its
+// environments.
+func (k *docChecker) checkPoolAccepts(w *Workflow, path, pool string, from *Body, each *ForEach) {
 	places, _ := k.catalog.bodyEnvironments(from, each)
 	if len(places) == 0 { // the task has no environment, or one that is known only at run time
 		places = []string{from.Doing().Environment}
 	}
 	for _, place := range places {
-		if why := k.catalog.KeptFrom(cmp.Or(b.Pool, events.DefaultPool), TaskOf(w, place)); why != "" {
-			k.errorAtValue(path+"."+key, "pool-for-others", "use another pool, or extend the pool's permission in Roles", "%s", why)
+		if why := k.catalog.KeptFrom(cmp.Or(pool, events.DefaultPool), TaskOf(w, place)); why != "" {
+			k.errorAtValue(path, "pool-for-others", "use another pool, or extend the pool's permission in Roles", "%s", why)
 			return
 		}
 	}

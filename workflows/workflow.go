@@ -89,6 +89,10 @@ type Workflow struct {
 	Spec     WorkflowSpec `yaml:"spec" json:"spec" validate:"required"`
 	Origin   Origin       `yaml:"-" json:"origin"`
 	Reads    [][]string   `yaml:"-" json:"-"` // all paths that its expressions and approvals read, in the format of Program.Refs
+
+	// EnvironmentInputs names the inputs that select an environment and are not bound yet.
+	// See ResolveEnvironmentInputs and BindEnvironments.
+	EnvironmentInputs []string `yaml:"-" json:"-"`
 }
 
 // WorkflowTemplate holds the shared parts of several workflows. It runs, and is
@@ -236,6 +240,7 @@ func (k *docChecker) reportTooLarge(w *Workflow) {
 
 // checkWorkflow checks the names, references and states of a workflow.
 func (k *docChecker) checkWorkflow(w *Workflow) {
+	k.workflow = w
 	if TooLarge(w) {
 		k.reportTooLarge(w)
 		return

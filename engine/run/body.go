@@ -62,7 +62,7 @@ func (x *step) memberVariable(path string) string {
 func (x *step) memberScope(t *Task) map[string]any {
 	scope := map[string]any{}
 	if as := x.memberVariable(t.definitionPath()); as != "" && t.Member != "" {
-		scope[as] = t.Member
+		scope[as] = memberValue(t.Member, t.Object)
 	}
 	return scope
 }
@@ -106,7 +106,7 @@ func (x *step) taskActivity(t *Task) workflows.Activity {
 		return workflows.Activity{Task: "notify", StartTimeout: workflows.Duration(notifyStartTimeout), Timeout: workflows.Duration(5 * time.Minute),
 			Retry: notifyRetryPolicy(t.Note != nil)}
 	case x.isUndo(t):
-		return x.undoActivity(t.Of, t.Member)
+		return x.undoActivity(t)
 	case t.Of != "": // the task samples a metric
 		return workflows.Activity{Task: t.Kind, StartTimeout: workflows.Duration(sampleStartTimeout), Timeout: workflows.Duration(sampleTimeout)}
 	case t.Closing:
@@ -122,7 +122,7 @@ func (x *step) taskActivity(t *Task) workflows.Activity {
 	if t.Resumes != "" {
 		return x.resumedActivity(t, b)
 	}
-	return x.bodyActivity(b, x.memberVariable(t.Path), t.Member)
+	return x.bodyActivity(x.bindObject(t.Path, b, t.Object), x.memberVariable(t.Path), t.Member)
 }
 
 // notifyRetryPolicy returns the retry policy for notifications. long selects the

@@ -80,20 +80,14 @@ func artifactData(b *workflows.Body) map[string]*workflows.Data {
 type plannedWork struct {
 	body            *workflows.Body
 	env, as, member string
+	object          record.Values // the fields of the member, if it is an object
 }
 
 // plannedDeployments returns the deployments of a state.
 func (x *step) plannedDeployments(st *workflows.State) (planned []plannedWork) {
 	for _, b := range st.Bodies() {
-		if artifactData(b) == nil {
-			continue
-		}
-		as, members := "", []string{""}
-		if st.ForEach != nil {
-			as, members = st.ForEach.As, x.membersOf(st)
-		}
-		for _, member := range members {
-			planned = append(planned, plannedWork{b, x.d.Now.Known(workflows.MemberName(b.Doing().Environment, as, member)), as, member})
+		if artifactData(b) != nil {
+			planned = append(planned, x.plannedWorkOf(st, b)...)
 		}
 	}
 	return planned
@@ -102,7 +96,7 @@ func (x *step) plannedDeployments(st *workflows.State) (planned []plannedWork) {
 // workOf returns the work that a task performs. Its body is nil if no state defines
 // it.
 func (x *step) workOf(t *Task) plannedWork {
-	w := plannedWork{env: t.Env, as: x.memberVariable(t.definitionPath()), member: t.Member}
+	w := plannedWork{env: t.Env, as: x.memberVariable(t.definitionPath()), member: t.Member, object: t.Object}
 	if !t.Closing {
 		w.body = x.bodyAt(t.definitionPath())
 	} else if f := x.finallySpec(t); f != nil {
@@ -115,7 +109,7 @@ func (w plannedWork) scope() map[string]any {
 	if w.as == "" {
 		return map[string]any{}
 	}
-	return map[string]any{w.as: w.member}
+	return map[string]any{w.as: memberValue(w.member, w.object)}
 }
 
 // candidatesOf returns what a deployment would deploy. The Ref of an artifact that

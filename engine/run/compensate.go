@@ -115,8 +115,8 @@ func (x *step) effectUndoneBy(t *Task) *Effect {
 func (x *step) beginUndo(e *Effect) {
 	x.s.Parts++
 	e.Undo = x.s.Parts
-	t := &Task{Path: undoPathPrefix + e.Path, Of: e.Path, Part: e.Undo, Kind: "deploy", Env: e.Env, Attempt: 1, Deploys: e.Deploys, Member: e.Member}
-	a := x.undoActivity(e.Path, e.Member)
+	t := &Task{Path: undoPathPrefix + e.Path, Of: e.Path, Part: e.Undo, Kind: "deploy", Env: e.Env, Attempt: 1, Deploys: e.Deploys, Member: e.Member, Object: e.Object}
+	a := x.undoActivity(t)
 	t.Kind, t.Pool, t.Runs = a.Task, cmp.Or(a.Pool, events.DefaultPool), x.runsMode(a.Task)
 	x.s.Tasks = append(x.s.Tasks, t)
 	if t.Env == "" {
@@ -269,10 +269,10 @@ func (x *step) recordRestored(e *Effect) {
 	}
 }
 
-// undoActivity returns the definition of the task that undoes the work at a path:
-// the declared undo or, for a deployment, another deployment.
-func (x *step) undoActivity(path, member string) workflows.Activity {
-	of := x.taskActivity(&Task{Path: path, Member: member})
+// undoActivity returns the definition of an undo task: the declared undo or, for a
+// deployment, another deployment.
+func (x *step) undoActivity(t *Task) workflows.Activity {
+	of := x.taskActivity(&Task{Path: t.Of, Member: t.Member, Object: t.Object})
 	u := of.Undo
 	if u == nil {
 		with := maps.Clone(of.With)

@@ -42,46 +42,23 @@ func (x *step) artifactsToDeploy(env string) []string {
 	return nil
 }
 
-// plannedRollout is a state's deployment or release to one environment. as and
-// member are set inside forEach.
-type plannedRollout struct {
-	*workflows.Deploy
-	variable, member string
-}
-
 // rolloutsIn returns a state's rollouts to an environment, across all of its
 // branches or members.
-func (x *step) rolloutsIn(st *workflows.State, env string) (found []plannedRollout) {
-	for _, b := range st.Bodies() {
-		d := b.Rollout()
-		if d == nil {
-			continue
-		}
-		as, members := "", []string{""}
-		if st.ForEach != nil {
-			as, members = st.ForEach.As, x.membersOf(st)
-		}
-		for _, member := range members {
-			if x.d.Now.Known(workflows.MemberName(d.Environment, as, member)) == env {
-				found = append(found, plannedRollout{d, as, member})
-			}
-		}
-	}
-	return found
+func (x *step) rolloutsIn(st *workflows.State, env string) []plannedWork {
+	return x.workIn(st, env, func(b *workflows.Body) bool { return b.Rollout() != nil })
 }
 
 // artifactsIn returns the artifacts that a state deploys to an environment.
 func (x *step) artifactsIn(st *workflows.State, env string) []string {
 	var artifacts []string
-	for _, d := range x.rolloutsIn(st, env) {
+	for _, w := range x.rolloutsIn(st, env) {
+		d := w.body.Rollout()
 		data := slices.Collect(maps.Values(d.Artifacts))
 		if d.Artifact != nil {
 			data = append(data, d.Artifact)
 		}
-		extra := map[string]any{"env": x.envScope(env)}
-		if d.variable != "" {
-			extra[d.variable] = d.member
-		}
+		extra := w.scope()
+		extra["env"] = x.envScope(env)
 		for _, artifact := range data {
 			text := ""
 			if v, err := x.evalData("artifact", artifact, extra); err == nil {
@@ -103,22 +80,24 @@ func artifactDigests(artifacts []string) []string {
 	return digests
 }
 
-// membersOf returns the members of a forEach state, if they are known.
-func (x *step) membersOf(st *workflows.State) []string {
+// membersOf returns the members of a forEach state and the fields of those that are
+// objects, if they are known.
+func (x *step) membersOf(st *workflows.State) (members []string, objects map[string]record.Values) {
 	f := st.ForEach
 	if x.s.Each != nil && x.s.At == st.Name {
-		return x.s.Each.Members
+		return x.s.Each.Members, x.s.Each.Objects
 	}
-	if f.In == nil {
-		return x.d.Now.Selected(f.Environments)
+	if f.Environments != nil && f.In == nil {
+		return x.d.Now.Selected(f.Environments), nil
 	}
 	defer func(mute bool) { x.dryRun = mute }(x.dryRun)
 	x.dryRun = true
-	members, err := x.evalMembers(f.In)
-	if err != nil {
-		return nil
+	if f.HasObjects() {
+		members, objects, _ = x.evalObjects(st)
+	} else {
+		members, _ = x.evalMembers(f.In)
 	}
-	return members
+	return members, objects
 }
 
 // abbreviate shortens digests and long strings for display on one line.

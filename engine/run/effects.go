@@ -38,7 +38,7 @@ func (x *step) recordEffectStart(t *Task) {
 	e := x.effectOf(t)
 	if e == nil {
 		head, _, _ := strings.Cut(t.Path, ".")
-		e = &Effect{Path: t.Path, State: head, Visit: x.s.Visit, Member: t.Member, Env: t.Env, Deploys: t.Deploys}
+		e = &Effect{Path: t.Path, State: head, Visit: x.s.Visit, Member: t.Member, Object: t.Object, Env: t.Env, Deploys: t.Deploys}
 		x.s.Effects = append(x.s.Effects, e)
 	}
 	e.Status, e.Grant = effectBegun, x.s.Grants[t.Env]

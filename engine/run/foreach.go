@@ -26,7 +26,9 @@ func (x *step) beginForEach(st *workflows.State) {
 	setEntry(&x.s.Values, st.Name, any(map[string]any{}))
 	var err error
 	code := events.CodeRuleError
-	if f := st.ForEach; f.In != nil {
+	if f := st.ForEach; f.HasObjects() {
+		e.Members, e.Objects, err = x.evalObjects(st)
+	} else if f.In != nil {
 		e.Members, err = x.evalMembers(f.In)
 	} else if e.Members = x.d.Now.Selected(f.Environments); len(e.Members) == 0 {
 		code, err = "no_members", fmt.Errorf("no environment has the labels %s", labelText(f.Environments.Labels))
@@ -35,7 +37,7 @@ func (x *step) beginForEach(st *workflows.State) {
 		code, err = "too_many_members", fmt.Errorf("forEach has %d members; the maximum is %d", len(e.Members), maxMembers)
 	}
 	if err != nil {
-		e.Members, e.Outcome, e.Error = nil, events.Failed, &events.TaskError{Code: code, Message: err.Error()}
+		e.Members, e.Objects, e.Outcome, e.Error = nil, nil, events.Failed, &events.TaskError{Code: code, Message: err.Error()}
 	}
 	e.WaveEnd = waveEnd(st.ForEach, e)
 }

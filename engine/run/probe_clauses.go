@@ -168,6 +168,9 @@ func (y *probeStep) approvalClauses(earlier []events.BacktestClause) (clauses []
 	if st := y.rules.Declared.Spec.States[a.State]; a.Step == 0 && y.s.Redeploy == nil && (st == nil || st.Approval == nil) {
 		return y.removedStateClauses(events.ClauseApproval, a.State, func(st *workflows.State) bool { return st.Approval != nil }), true
 	}
+	if i := slices.IndexFunc(a.Envs, func(env string) bool { return strings.Contains(env, "${{") }); i >= 0 {
+		return unknownClause(y.workflowClause(events.ClauseApproval, "environments", a.Envs[i]), "the run did not record the input that selects the environment"), true
+	}
 	if spec.Expires > 0 && a.AskedAt+spec.Expires.D().Milliseconds() <= y.now {
 		c := y.workflowClause(events.ClauseApproval, "expires", spec.Expires.String())
 		c.Reason = "the approval was not complete after " + spec.Expires.String()

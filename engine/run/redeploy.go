@@ -18,10 +18,13 @@ import (
 // approvals that guarded the deployment, the deployment itself, and a final state.
 
 // For returns the definitions to use for a run. For a rollback or restart, their
-// workflow is the derived one.
+// workflow is the derived one. Environments that inputs select are replaced by names.
 func (d Definitions) For(s *State) Definitions {
 	if s == nil {
 		return d
+	}
+	if s.Redeploy == nil {
+		d.Workflow = d.Workflow.BindEnvironments(s.Inputs)
 	}
 	return d.forRedeploy(s.Redeploy)
 }
@@ -86,6 +89,10 @@ func (d Definitions) redeployBody(r *record.Redeploy) workflows.Body {
 	if b := originalBody(d.Workflow, r.Path); b != nil {
 		a = *b.Doing()
 	}
+	state, member, _ := strings.Cut(r.Path, ".")
+	if st := d.Workflow.Spec.States[state]; st != nil && st.ForEach != nil {
+		a.Pool = st.ForEach.PoolOf(member)
+	}
 	deploy := &workflows.Deploy{Environment: r.Environment, Strategy: r.Strategy, With: map[string]*workflows.Data{}}
 	for name, data := range a.With {
 		if isReevaluated(d.Workflow, name, data) {
@@ -105,7 +112,7 @@ func (d Definitions) redeployBody(r *record.Redeploy) workflows.Body {
 	if r.Strategy == "canary" {
 		deploy.Steps = []*workflows.Step{{Weight: 100}}
 	}
-	a.Task, a.With, a.Environment, a.Undo = "", nil, "", nil
+	a.Task, a.With, a.Environment, a.EnvironmentChoices, a.Undo = "", nil, "", nil, nil
 	return workflows.Body{Activity: a, Deploy: deploy}
 }
 

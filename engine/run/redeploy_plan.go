@@ -39,7 +39,7 @@ func PrepareRedeploy(d Definitions, o Original, r record.Redeploy) (start record
 		if t := s.taskByID(o.Task.ID); t != nil {
 			r.Path = t.definitionPath()
 			if as := (&step{d: d}).memberVariable(r.Path); as != "" {
-				setEntry(&inherited.Values, as, any(t.Member))
+				setEntry(&inherited.Values, as, memberValue(t.Member, t.Object))
 			}
 		}
 		given = findGuards(d, o, &r)

@@ -136,7 +136,7 @@ func (x *step) releaseSteps(env string) []*workflows.Step {
 			continue
 		}
 		if all := x.rolloutsIn(st, env); len(all) > 0 {
-			return all[0].Expanded()
+			return all[0].body.Rollout().Expanded()
 		}
 	}
 	return nil

@@ -23,13 +23,9 @@ func (x *step) workIn(st *workflows.State, env string, include func(*workflows.B
 		if !include(b) {
 			continue
 		}
-		as, members := "", []string{""}
-		if st.ForEach != nil {
-			as, members = st.ForEach.As, x.membersOf(st)
-		}
-		for _, member := range members {
-			if x.d.Now.Known(workflows.MemberName(b.Doing().Environment, as, member)) == env {
-				work = append(work, plannedWork{b, env, as, member})
+		for _, w := range x.plannedWorkOf(st, b) {
+			if w.env == env {
+				work = append(work, w)
 			}
 		}
 	}

@@ -220,6 +220,8 @@ type Task struct {
 	Served   bool              `json:"served,omitempty"`   // the environment was told that the deployment has served traffic
 
 	KeepsLock bool `json:"keepsLock,omitempty"` // for a command: its keepLock input is true
+
+	Object record.Values `json:"object,omitempty"` // the fields of Member, if it is an object; never modified in place
 }
 
 // Place is a snapshot of an environment's definition, taken when work in it started.
@@ -253,6 +255,8 @@ type Each struct {
 	Outcome    string            `json:"o,omitempty"`          // outcome of the first failed member
 	Outdated   int               `json:"outdated,omitempty"`   // how many members were skipped as outdated
 	Superseded *events.TaskError `json:"superseded,omitempty"` // why the first outdated member was skipped
+
+	Objects map[string]record.Values `json:"objects,omitempty"` // by member: its fields, if the members are objects; never modified in place
 }
 
 // Effect is work that was granted to a worker and may have changed something.
@@ -280,6 +284,8 @@ type Effect struct {
 
 	Named         map[string]string `json:"named,omitempty"`         // the named artifacts that the effect deploys
 	PreviousNamed map[string]string `json:"previousNamed,omitempty"` // all named artifacts that were live before
+
+	Object record.Values `json:"object,omitempty"` // the fields of Member, if it is an object
 }
 
 // Undoing is a compensation in progress. Effects are undone in reverse order.

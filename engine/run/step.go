@@ -175,6 +175,7 @@ func (x *step) startRun(prev *State) {
 	x.s = &State{Workflow: wf.Metadata.Name, Def: wf.Origin.Digest, Catalog: cmp.Or(x.in.Start.Catalog, x.d.Now.Digest), Labels: wf.Metadata.Labels,
 		Inputs: inputs, RequestedBy: x.in.By, Cause: x.in.Start.Cause, StartedAt: x.now, Now: x.now, Phase: phaseRunning}
 	x.s.ID, x.s.Ran, x.s.Beside = x.in.Start.Run, x.in.Start.Running, x.in.Start.Beside
+	x.d.Workflow = wf.BindEnvironments(inputs)
 	x.s.Origin = originOf(wf.Origin)
 	x.s.EventAt = x.in.Start.EventAt
 	x.inheritFromParent(x.in.Start.Parent)

@@ -20,9 +20,13 @@ import (
 // member that it handles. A task that uses an environment first waits for its rules
 // and its lock.
 func (x *step) beginTask(path string, b *workflows.Body, member string) *Task {
-	switch {
+	var object record.Values
+	if member != "" {
+		object = x.s.Each.Objects[member]
+	}
+	switch b = x.bindObject(path, b, object); {
 	case b.Kind() == "workflow":
-		t := &Task{Path: path, Kind: childTaskKind, Attempt: 1, Member: member}
+		t := &Task{Path: path, Kind: childTaskKind, Attempt: 1, Member: member, Object: object}
 		x.s.Tasks = append(x.s.Tasks, t)
 		x.startChild(t, b.Workflow)
 		return t
@@ -31,7 +35,7 @@ func (x *step) beginTask(path string, b *workflows.Body, member string) *Task {
 	}
 	a := x.bodyActivity(b, x.memberVariable(path), member)
 	t := &Task{Path: path, Kind: a.Task, Pool: cmp.Or(a.Pool, events.DefaultPool), Runs: x.runsMode(a.Task), Env: a.Environment,
-		Attempt: 1, Deploys: a.Task == "deploy" || b.Release != nil, Closing: x.s.Phase == phaseFinally, Member: member}
+		Attempt: 1, Deploys: a.Task == "deploy" || b.Release != nil, Closing: x.s.Phase == phaseFinally, Member: member, Object: object}
 	if x.isPlanKind(t.Kind) {
 		t.Env = ""
 	}

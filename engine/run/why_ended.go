@@ -111,13 +111,16 @@ func Explain(d Definitions, s *State, records, now int64) events.WhyView {
 		if p.Error != nil {
 			line += ": " + strings.Replace(p.Error.Message, "\n", ": ", 1) // a command's output follows the first line
 		}
+		if p.Visit == s.Visits[p.State] {
+			line += prefixIfSet(" with ", render.Inputs(s.Collected[p.State]))
+		}
 		if p.Skips > 0 {
 			line += " (" + render.Count(p.Skips, "member") + " skipped because of a hold, freeze or deployment window)"
 		}
 		v.Ended = append(v.Ended, line)
 		for _, d := range v.Run.Decisions {
 			if d.State == p.State && d.Visit == p.Visit && d.Decision == events.Approve {
-				v.Ended = append(v.Ended, fmt.Sprintf("%s (%s) approved at %s%s%s", d.By, rolesText(d.Roles), render.Clock{}.Time(d.At), prefixIfSet(" with ", render.Inputs(d.Inputs)), prefixIfSet(": ", d.Comment)))
+				v.Ended = append(v.Ended, fmt.Sprintf("%s (%s) approved at %s%s", d.By, rolesText(d.Roles), render.Clock{}.Time(d.At), prefixIfSet(": ", d.Comment)))
 			}
 		}
 	}

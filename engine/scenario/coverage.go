@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strconv"
@@ -337,7 +338,14 @@ func walkStructs(v reflect.Value, path string, visit func(path string, v reflect
 func referencedEnvironments(c *workflows.Catalog, wf *workflows.Workflow) []string {
 	named := map[string]bool{}
 	for _, st := range wf.Spec.States {
-		for _, b := range st.Bodies() {
+		bodies := slices.Collect(maps.Values(maps.Collect(st.Bodies())))
+		if st.ForEach != nil {
+			bodies = append(bodies, st.ForEach.ItemBodies()...)
+		}
+		for _, b := range bodies {
+			for _, name := range b.EnvironmentChoices {
+				named[c.Called(name)] = true
+			}
 			named[c.Called(b.Environment)] = true
 			if b.Deploy != nil {
 				named[c.Called(b.Deploy.Environment)] = true

@@ -43,6 +43,9 @@ func (d *differ) diffBody(a, b *workflows.Body) {
 		return
 	}
 	d.diffActivity(&a.Activity, &b.Activity)
+	if len(a.EnvironmentChoices) == 0 && len(b.EnvironmentChoices) > 0 { // changes of an enum are reported with its input
+		d.addWeakening("an input now selects the environment: %s", render.Or(b.EnvironmentChoices))
+	}
 	d.diffTaskOutputs(a.Doing(), b.Doing())
 	switch {
 	case a.Deploy != nil:
@@ -222,7 +225,10 @@ func describeRequirement(r *workflows.Requirement) string {
 }
 
 func (d *differ) diffForEach(a, b *workflows.ForEach) {
-	d.diffField("members", describeForEachMembers(a), describeForEachMembers(b), neverWeakens)
+	moreMayFail := a.MinSuccesses > 0 && b.MinSuccesses > 0 && a.Items != nil && len(b.Items)-b.MinSuccesses > len(a.Items)-a.MinSuccesses
+	d.diffField("members", describeForEachMembers(a), describeForEachMembers(b), weakensWhen{changed: moreMayFail})
+	d.diffField("member key", a.Key, b.Key, neverWeakens)
+	d.diffItems(a, b)
 	d.diffField("forEach variable", a.As, b.As, neverWeakens)
 	if a.Do != nil && b.Do != nil {
 		d.diffBody(a.Do, b.Do)
@@ -240,7 +246,30 @@ func (d *differ) diffForEach(a, b *workflows.ForEach) {
 	d.diffField("failFast", a.FailFast, b.FailFast, neverWeakens)
 }
 
+// diffItems compares the fields of the items that both lists have.
+func (d *differ) diffItems(a, b *workflows.ForEach) {
+	for _, x := range a.Items {
+		name := fmt.Sprint(x[a.KeyField()])
+		i := slices.IndexFunc(b.Items, func(y map[string]any) bool { return fmt.Sprint(y[b.KeyField()]) == name })
+		if i < 0 {
+			continue
+		}
+		d.withPlace(d.place+"."+name, func() {
+			for _, field := range unionKeys(x, b.Items[i]) {
+				d.diffField(field, x[field], b.Items[i][field], neverWeakens)
+			}
+		})
+	}
+}
+
 func describeForEachMembers(f *workflows.ForEach) string {
+	if f.Items != nil {
+		var names []string
+		for _, item := range f.Items {
+			names = append(names, fmt.Sprint(item[f.KeyField()]))
+		}
+		return strings.Join(names, ", ")
+	}
 	if f.Environments == nil {
 		return fullValue(f.In)
 	}

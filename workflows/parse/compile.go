@@ -133,7 +133,11 @@ func (c *compiler) compileState(wf *workflowEnv, s *workflows.State) {
 		c.compileBody(wf, nil, &b.Body, workflows.Join(path+".parallel", b.Name))
 	}
 	if f := s.ForEach; f != nil {
-		c.compileExpr(f.In, wf.scopeAt("forEach.in", wf.states, "inputs", "run"), path+".forEach.in", "list(string)")
+		members := workflows.Type("list(string)")
+		if f.HasObjects() {
+			members = "list(map(any))"
+		}
+		c.compileExpr(f.In, wf.scopeAt("forEach.in", wf.states, "inputs", "run"), path+".forEach.in", members)
 		if f.Do != nil {
 			c.compileBody(wf, []string{f.As}, f.Do, path+".forEach.do")
 		}

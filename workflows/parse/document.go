@@ -180,6 +180,9 @@ func (u *documentUnit) decode(root *yaml.Node) {
 	}
 	*origin = u.doc.Origin
 	origin.Places = d.keyPositions()
+	if w, ok := u.value.(*workflows.Workflow); ok {
+		w.ResolveEnvironmentInputs()
+	}
 }
 
 // keyPositions returns the position of each key and list element.

@@ -148,7 +148,14 @@ func newWorkflowEnv(c *workflows.Catalog, w *workflows.Workflow) *workflowEnv {
 			approvals = append(approvals, s.Name)
 		}
 		if f := s.ForEach; f != nil && workflows.CheckName(f.As) == "" {
-			out.vars[f.As] = cel.StringType
+			member := cel.StringType
+			if f.HasObjects() {
+				member = cel.MapType(cel.StringType, cel.DynType)
+			}
+			if other := out.vars[f.As]; other != nil && !other.IsExactType(member) { // two states use the name for different kinds of members
+				member = cel.DynType
+			}
+			out.vars[f.As] = member
 		}
 	}
 	for _, s := range w.Ordered() {

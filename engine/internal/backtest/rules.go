@@ -191,7 +191,7 @@ func withWorkflowRules(w, source *workflows.Workflow) *workflows.Workflow {
 		return w
 	}
 	w = new(*w)
-	w.Spec.States = maps.Clone(w.Spec.States)
+	w.Spec.States, w.EnvironmentInputs = maps.Clone(w.Spec.States), slices.Concat(w.EnvironmentInputs, source.EnvironmentInputs)
 	for name, st := range w.Spec.States {
 		from := source.Spec.States[name]
 		if from == nil {

@@ -112,7 +112,7 @@ var Operations = []Operation{
 	{Verb: events.VerbDecide, contract: handledBy((*Service).decideApproval), HTTP: []Route{
 		{ID: "approve-run", Path: "POST /v1/runs/{run}/approve", Summary: "Approve",
 			About:  "Approves the open approval of a run. The content field identifies what the user reviewed, so that nothing else is approved. A denial, such as for an author of the change, is recorded with its reason.",
-			Fields: "state comment content! notAfter notBefore", Body: "ApproveBody", Decision: events.Approve,
+			Fields: "state comment content! inputs notAfter notBefore", Body: "ApproveBody", Decision: events.Approve,
 			Sent: object{"state": "approve", "comment": "tested by hand", "content": exampleDigest}},
 		{ID: "reject-run", Path: "POST /v1/runs/{run}/reject", Summary: "Reject",
 			About:  "Rejects the open approval of a run. The content field identifies what the user reviewed.",

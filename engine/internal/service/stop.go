@@ -56,7 +56,7 @@ func deploymentPool(w *workflows.Workflow, e *run.Effect) string {
 		return st.Parallel[branch].Pool
 	}
 	if st.ForEach != nil && st.ForEach.Do != nil {
-		return st.ForEach.Do.Pool
+		return st.ForEach.PoolOf(e.Member)
 	}
 	return st.Pool
 }

@@ -368,3 +368,11 @@ func TestApproval_LongNotesKeepButtons(t *testing.T) {
 		t.Errorf("no buttons in %s", m.Shown())
 	}
 }
+
+func TestMessage_ApprovalWithInputsHasNoApproveButton(t *testing.T) {
+	o := newFixture(t, 0)
+	o.run.Waiting[0].Inputs = []events.InputView{{Name: "replicas", Type: "int"}}
+	if m := o.postApprovalRequest(); m.Has("approve") || !m.Has("reject") || !strings.Contains(m.Shown(), "replicas (int)") {
+		t.Errorf("got %s", m.Shown())
+	}
+}
