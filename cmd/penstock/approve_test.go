@@ -212,3 +212,23 @@ func TestDecision_UnknownResultIsNotReportedAsRefused(t *testing.T) {
 		t.Errorf("exit %d\n%s", got.code, got.stderr)
 	}
 }
+
+func TestApprove_SendsInputs(t *testing.T) {
+	f, run := newFakeEngine(t), waitingRun()
+	f.stubResults(events.VerbWhy, events.WhyView{Run: run, Waiting: run.Waiting})
+	f.stubResults(events.VerbGet, run)
+	f.stubResults(events.VerbDecide, nil)
+	if got := runCLI(t, "approve", "k3f9", "--input", "replicas=3"); got.code != exitUsage || len(f.requests[events.VerbDecide]) > 0 {
+		t.Errorf("an approval without inputs: exit %d, %s", got.code, got.stderr)
+	}
+
+	f, open := newFakeEngine(t), approvalWaitReason()
+	open.Inputs = []events.InputView{{Name: "replicas", Type: "int"}}
+	f.stubResults(events.VerbWhy, events.WhyView{Run: run, Waiting: []events.WaitReason{open}})
+	f.stubResults(events.VerbGet, run)
+	f.stubResults(events.VerbDecide, nil)
+	got := runCLI(t, "approve", "k3f9", "--input", "replicas=3")
+	if d := lastRequest[events.Decide](f, events.VerbDecide); got.code != 0 || d.Inputs["replicas"] != "3" || !strings.Contains(got.stderr, "replicas (int)") {
+		t.Errorf("exit %d, sent %v, %s", got.code, d.Inputs, got.stderr)
+	}
+}
