@@ -108,3 +108,13 @@ type CommitTimes struct {
 // commit, taken from the image's label or the task's input. The commit is not
 // verified, so it is used only for display.
 const FactLabelCommit = "labelCommit"
+
+// FactNewCommits is the fact in which a build lists the commits whose authors it
+// reports, newest first. The engine looks up who opened their pull requests.
+const FactNewCommits = "newCommits"
+
+// MaxNewCommits is the maximum length of FactNewCommits.
+const MaxNewCommits = 256
+
+// NewCommitPrefix abbreviates a commit hash to the form used in FactNewCommits.
+func NewCommitPrefix(commit string) string { return commit[:min(12, len(commit))] }

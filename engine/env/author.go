@@ -11,11 +11,12 @@ import (
 )
 
 // Author is the state of an aggregate that holds the identification of one commit
-// address or account. The service checks permissions.
+// address or account, or the opener of one merged pull request. The service checks permissions.
 type Author struct {
 	Now            int64                 `json:"t"`
 	Identification record.Identification `json:"identification"`
 	Seen           []string              `json:"seen,omitempty"` // IDs of the latest commands, to detect retries
+	Merge          record.Merge          `json:"merge,omitzero"`
 }
 
 // maxAuthorCommands is how many command IDs an Author keeps.
@@ -35,6 +36,9 @@ func loadAuthor(state []byte) (*Author, error) {
 // stepAuthor stores an identification. The same statement by a second user confirms the
 // first, and a different statement replaces it.
 func stepAuthor(cat *workflows.Catalog, prev *Author, v int64, in record.Input, now int64) Transition {
+	if in.Kind == record.InMerged && in.Complete() {
+		return storeMerge(prev, in.Merges[0], now)
+	}
 	if in.Kind != record.InIdentify || !in.Complete() {
 		return Transition{Answer: invalidInput("an author", in), State: prev}
 	}

@@ -92,12 +92,13 @@ type triggerMatcher struct {
 	transition Transition
 	hasErrors  bool
 
-	sender *record.Sender // the verified account that wrote a comment
-	groups []string       // the login groups of that account's user
+	sender *record.Sender  // the verified account that wrote a comment
+	groups []string        // the login groups of that account's user
+	opener *record.Account // the opener of the run that emitted the event
 }
 
 func newTriggerMatcher(cat *workflows.Catalog, in record.Input, version, now int64) *triggerMatcher {
-	return &triggerMatcher{cat: cat, event: &Event{Now: now}, version: version, publisher: in.By, sender: in.Sender, groups: in.Groups}
+	return &triggerMatcher{cat: cat, event: &Event{Now: now}, version: version, publisher: in.By, sender: in.Sender, groups: in.Groups, opener: in.Opener}
 }
 
 func (m *triggerMatcher) matchTriggers(in record.Input, now int64) {
@@ -119,6 +120,9 @@ func (m *triggerMatcher) matchTriggers(in record.Input, now int64) {
 		return
 	}
 	scope := Scope(&ev, now)
+	if in.StoreMerge {
+		m.sendMerge(&ev, scope)
+	}
 	for _, name := range slices.Sorted(maps.Keys(m.cat.Workflows)) {
 		wf := m.cat.Workflows[name]
 		for i, trig := range wf.Spec.Triggers {
@@ -227,7 +231,7 @@ func (m *triggerMatcher) fireTrigger(wf *workflows.Workflow, i int, ev *events.E
 	id := record.Derive("run", m.publisher, ev.Source, ev.ID, name, i)
 	m.event.Runs = append(m.event.Runs, id)
 	m.event.Reasons = append(m.event.Reasons, where+" starts run "+id)
-	start := &record.Start{Run: id, Workflow: name, Inputs: inputs, Cause: cause, Opener: openerOf(scope)}
+	start := &record.Start{Run: id, Workflow: name, Inputs: inputs, Cause: cause, Opener: cmp.Or(m.opener, openerOf(scope))}
 	if !ev.Time.IsZero() {
 		start.EventAt = ev.Time.UnixMilli()
 	}
@@ -324,7 +328,7 @@ func handleEventResponse(prev *Event, v int64, sent *record.Sent, now int64) Tra
 	}
 	to := prev.Outbox[i].ID
 	e.Outbox = slices.Delete(slices.Clone(prev.Outbox), i, i+1)
-	if sent.Status != events.StatusApplied && sent.Status != events.StatusAlready {
+	if prev.Outbox[i].To == record.Run && sent.Status != events.StatusApplied && sent.Status != events.StatusAlready {
 		e.Reasons = append(slices.Clone(e.Reasons), fmt.Sprintf("run %s was not started: %s", to, sent.Reason))
 		e.Runs = slices.DeleteFunc(slices.Clone(e.Runs), func(r string) bool { return r == to })
 		t.Events = append(t.Events, record.Emitted{Type: events.EventRefused, Data: events.Happening{

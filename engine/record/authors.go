@@ -32,3 +32,25 @@ type Person struct {
 	Name       string   `json:"name"`
 	Identities []string `json:"identities,omitempty"`
 }
+
+// Merge states who opened the pull request that a commit merged.
+type Merge struct {
+	Commit string `json:"commit"` // abbreviated by events.NewCommitPrefix
+	Opener string `json:"opener"` // an account's identity, such as "github:4711"
+}
+
+// CommitRange describes the commits for which a build determined the authors.
+type CommitRange struct {
+	Repository string            `json:"repository,omitempty"`
+	Commit     string            `json:"commit"`          // the commit that was built
+	Since      map[string]string `json:"since,omitempty"` // by environment: the live commit that it was compared with
+	New        []string          `json:"new,omitempty"`   // see events.FactNewCommits
+}
+
+// Regression states that an environment's live commit is not known to contain the commit
+// that a build was compared with, typically after a rollback.
+type Regression struct {
+	Environment string `json:"env"`
+	Was         string `json:"was"`
+	Live        string `json:"live"`
+}

@@ -60,6 +60,8 @@ const (
 	InUnmark = "artifact.unmark"
 	// InIdentify stores the identification of an author, or reports it to a run.
 	InIdentify = "author.identify"
+	// InMerged stores who opened the pull request that a commit merged.
+	InMerged = "author.merged"
 	// Inputs that an incoming event accepts.
 	InEvent = "event.received"
 )
@@ -121,6 +123,17 @@ type Input struct {
 	// Identified holds the identification of an author.identify input. To other inputs of
 	// a run, the partition owner adds those of its authors that it does not have yet.
 	Identified []Identification `json:"identified,omitempty"`
+	// Merges holds the merge of an author.merged input. To the inputs of a run, the
+	// partition owner adds the merges of its new commits whose openers it lacks.
+	Merges []Merge `json:"merges,omitempty"`
+	// Opener is set for an event that a run emitted, if that run has one.
+	Opener *Account `json:"opener,omitempty"`
+	// StoreMerge makes an event about a merged pull request send author.merged. The
+	// partition owner sets it since core version 18.
+	StoreMerge bool `json:"storeMerge,omitempty"`
+	// Regressions lists the environments that have lost commits since the run determined
+	// its authors. The partition owner adds it to a run's input.
+	Regressions []Regression `json:"regressions,omitempty"`
 	// Sender is set for a comment event from a connected Git provider. Groups are then
 	// those of the account's user.
 	Sender *Sender `json:"sender,omitempty"`
@@ -189,6 +202,8 @@ func (in *Input) Complete() bool {
 		return in.Page != nil
 	case InMark, InUnmark:
 		return in.Mark != nil
+	case InMerged:
+		return len(in.Merges) == 1
 	case InIdentify:
 		return len(in.Identified) == 1
 	}
@@ -274,8 +289,9 @@ type Parent struct {
 	Keeper      string   `json:"keeper,omitempty"` // ID of the run under which the values of secret inputs are stored
 	Keys        []string `json:"keys,omitempty"`   // concurrency keys that the parent and its ancestors hold, which the child need not acquire
 
-	Opener   *Account `json:"opener,omitempty"`   // the account that opened the parent's pull request
-	Declared []string `json:"declared,omitempty"` // authors that a user has accounted for in the parent
+	Opener   *Account      `json:"opener,omitempty"`   // the account that opened the parent's pull request
+	Declared []string      `json:"declared,omitempty"` // authors that a user has accounted for in the parent
+	Ranges   []CommitRange `json:"ranges,omitempty"`   // the commits that Authors covers
 
 	Source  Source            `json:"source,omitzero"`   // the source that the parent built
 	Built   map[string]Source `json:"built,omitempty"`   // the source of each artifact that the parent built, by digest
@@ -318,6 +334,7 @@ type ChildEnded struct {
 	Unsaid     map[string]string                `json:"unsaid,omitempty"`   // by task path: why a build could not determine its authors
 	Ancestry   map[string]events.CommitAncestry `json:"ancestry,omitempty"` // ancestry of the commits that the child has built
 	Declared   []string                         `json:"declared,omitempty"` // authors that a user has accounted for in the child
+	Ranges     []CommitRange                    `json:"ranges,omitempty"`   // the commits that Authors covers
 }
 
 // EnvState tells a run whether an environment is open.

@@ -98,6 +98,9 @@ func (x *step) checkEligibility(a *Approval, who string, roles []string, known b
 	if code, why = x.checkWorkflowEligibility(a, who, roles, known); why != "" {
 		return code, why
 	}
+	if reason := x.regressionReason(a); reason != "" {
+		return events.CannotAuthors, reason + "; start a new run, or name them with penstock authors"
+	}
 	if authors := x.blockingAuthors(a); len(authors) > 0 && !hasInheritedVote(a, who) {
 		return events.CannotAuthors, x.unidentifiedReason(authors) + ", and authors cannot approve their own change"
 	}

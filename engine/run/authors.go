@@ -38,8 +38,21 @@ func (x *step) addLiveCommits(t *Task, with map[string]any) {
 	if !x.reportsSource(t.Kind) || t.Detached || with["running"] != nil {
 		return
 	}
-	repository := record.Text(with["repository"])
-	commits := map[string]bool{}
+	live, first := x.liveCommits(t, record.Text(with["repository"]))
+	commits := slices.Collect(maps.Values(live))
+	if first && (with["since"] == nil || with["since"] == "") && x.needsAuthors() {
+		commits = append(commits, events.NoCommit)
+	}
+	if slices.Sort(commits); len(commits) > 0 {
+		with["running"] = workflows.Normal(slices.Compact(commits))
+	}
+}
+
+// liveCommits returns, by environment that may receive a build, the commit of its
+// repository that was live when the run started. anyFirst reports whether a state
+// deploys only to environments that had none.
+func (x *step) liveCommits(t *Task, repository string) (commits map[string]string, anyFirst bool) {
+	commits = map[string]string{}
 	places := x.d.Now.DeploysTo(x.d.Workflow.Ordered())
 	if x.s.Parent != nil {
 		for _, envs := range x.s.Parent.Deploys {
@@ -54,18 +67,14 @@ func (x *step) addLiveCommits(t *Task, with map[string]any) {
 		for _, env := range p.Environments {
 			for _, s := range append([]record.Source{x.s.Ran[env]}, x.s.Beside[env]...) {
 				if s.Commit != "" && SameRepository(s.Repository, repository) {
-					commits[s.Commit], first = true, false
+					commits[env], first = s.Commit, false
 					break // use only the newest commit of the repository in each environment
 				}
 			}
 		}
-		if first && (with["since"] == nil || with["since"] == "") && x.needsAuthors() {
-			commits[events.NoCommit] = true
-		}
+		anyFirst = anyFirst || first
 	}
-	if len(commits) > 0 {
-		with["running"] = workflows.Normal(slices.Sorted(maps.Keys(commits)))
-	}
+	return commits, anyFirst
 }
 
 // reportsSource reports whether tasks of a kind report the commit that they built. A
@@ -137,6 +146,7 @@ func (x *step) recordSource(t *Task, facts map[string]any, outputs record.Values
 	}
 	s := record.Source{Repository: repository, Commit: commit}
 	x.recordAncestry(commit, facts)
+	x.recordRange(t, s, facts)
 	digest := record.Text(outputs["digest"])
 	if x.s.Core >= coreVersionSources {
 		branch, located := facts["branch"].(string)
@@ -288,7 +298,8 @@ func (x *step) addAuthors(names []string, reason string) {
 }
 
 // declareAuthors lets a user name the authors of the change when no build can
-// determine them, the whole history would count, or some are unidentified. That user
+// determine them, the whole history would count, some are unidentified, or a
+// rollback has made more commits new. That user
 // becomes an author too, so someone else must still approve.
 func (x *step) declareAuthors(a *Approval, d *events.Decide) {
 	code, reason := events.CodeDenied, ""
@@ -301,7 +312,7 @@ func (x *step) declareAuthors(a *Approval, d *events.Decide) {
 	switch {
 	case !x.isAllowed(workflows.ActRunAuthors):
 		reason = x.senderDeniedText("name the authors of a change in " + x.s.Workflow)
-	case exact && len(x.unidentifiedAuthors()) == 0:
+	case exact && len(x.unidentifiedAuthors()) == 0 && len(x.s.Regressions) == 0:
 		code, reason = events.CodeConflict, "the authors of this change are already known: "+joinWords(x.currentAuthorNames())
 	case len(d.Authors) == 0:
 		code, reason = events.CodeInvalid, "list all authors of the change"
@@ -322,6 +333,7 @@ func (x *step) declareAuthors(a *Approval, d *events.Decide) {
 		x.addAuthors(append(named, x.in.By), "according to "+x.in.By)
 	}
 	x.markDeclared(x.s.Authors)
+	x.acceptRanges(exact)
 	x.emit(events.ApprovalDecided, events.Happening{State: a.State, Visit: a.Visit, By: x.in.By, Roles: x.senderRoles(), Decision: d.Decision, Comment: d.Comment,
 		Missing: x.unmetRequirements(a), Environments: a.Envs, Authors: x.s.Authors})
 }

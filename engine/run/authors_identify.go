@@ -134,15 +134,20 @@ func readsAuthors(e *workflows.Expr) bool {
 	})
 }
 
-// blockingAuthors returns the unidentified authors, if an approval excludes authors or has
-// a rule that compares them with its approvers.
+// blockingAuthors returns the unidentified authors, if an approval depends on them.
 func (x *step) blockingAuthors(a *Approval) []string {
-	authors, spec := x.unidentifiedAuthors(), x.approvalSpec(a)
-	if len(authors) == 0 || spec != nil && (slices.Contains(spec.Exclude, "authors") || readsAuthors(spec.Rule)) ||
-		slices.ContainsFunc(x.environmentRules(a.Envs), func(r envRule) bool { return r.readsVotes() && readsAuthors(r.Expression) }) {
+	if authors := x.unidentifiedAuthors(); len(authors) > 0 && x.dependsOnAuthors(a) {
 		return authors
 	}
 	return nil
+}
+
+// dependsOnAuthors reports whether an approval excludes authors or has a rule that
+// compares them with its approvers.
+func (x *step) dependsOnAuthors(a *Approval) bool {
+	spec := x.approvalSpec(a)
+	return spec != nil && (slices.Contains(spec.Exclude, "authors") || readsAuthors(spec.Rule)) ||
+		slices.ContainsFunc(x.environmentRules(a.Envs), func(r envRule) bool { return r.readsVotes() && readsAuthors(r.Expression) })
 }
 
 // maxListedAuthors is how many unidentified authors a message names.
@@ -165,7 +170,7 @@ func (x *step) unknownAuthorsText(a *Approval) string {
 	if authors := x.blockingAuthors(a); len(authors) > 0 && x.authorsKnown() {
 		return x.unidentifiedReason(authors)
 	}
-	return x.unknownAuthorsReason()
+	return cmp.Or(x.regressionReason(a), x.unknownAuthorsReason())
 }
 
 // plainIdentity matches identities that are safe to paste into a shell without quotes.
@@ -179,6 +184,11 @@ func (x *step) explainAuthors(a *Approval, r *events.WaitReason) {
 			r.Notes = append(r.Notes, fmt.Sprintf("%s identified %s as %s, and counts as an author until another user confirms that with penstock identify",
 				id.By.Name, author, cmp.Or(id.User.Name, id.As)))
 		}
+	}
+	if reason := x.regressionReason(a); reason != "" {
+		r.Notes = append(r.Notes, "No approval counts because "+reason+". Start a new run, or name the authors of the additional commits")
+		r.Next = []string{fmt.Sprintf("penstock authors %s USER… (adds authors; requires run.authors)", x.s.ID), "penstock cancel " + x.s.ID}
+		return
 	}
 	authors := x.blockingAuthors(a)
 	if len(authors) == 0 || !x.authorsKnown() {
@@ -204,6 +214,9 @@ func AuthorsToLookUp(prev *State, in record.Input) []string {
 			return nil
 		}
 		authors = slices.Clone(prev.Authors)
+	}
+	for _, m := range in.Merges {
+		authors = append(authors, m.Opener)
 	}
 	switch {
 	case in.Attempt != nil && in.Attempt.Result != nil:

@@ -36,7 +36,7 @@ func (x *step) startChild(t *Task, c *workflows.Child) {
 // parentInfo returns the information that a child run receives about this run.
 func (x *step) parentInfo(t *Task) *record.Parent {
 	p := &record.Parent{Run: x.s.ID, Path: t.Path, Task: t.ID, RequestedBy: x.s.starter(), Authors: x.s.Authors, AuthorsSet: x.s.AuthorsSet}
-	p.Source, p.Starter, p.Opener, p.Declared = x.s.Source, x.s.Starter, x.s.Opener, x.s.Declared
+	p.Source, p.Starter, p.Opener, p.Declared, p.Ranges = x.s.Source, x.s.Starter, x.s.Opener, x.s.Declared, x.s.Ranges
 	if x.s.Core >= coreVersionSources {
 		p.Built = x.s.Built
 	}
@@ -72,6 +72,7 @@ func (x *step) inheritFromParent(p *record.Parent) {
 	x.s.Ancestry, x.s.Retried = cloneMap(p.Ancestry), p.Retried
 	x.s.RequestedBy, x.s.Starter, x.s.Authors, x.s.AuthorsSet, x.s.Source = p.RequestedBy, p.Starter, p.Authors, p.AuthorsSet, p.Source
 	x.s.Built, x.s.Opener, x.s.Declared = cloneMap(p.Built), p.Opener, p.Declared
+	x.s.Ranges, x.s.Parent.Ranges = p.Ranges, nil
 }
 
 func (x *step) childInputs(t *Task, c *workflows.Child) (record.Values, error) {
@@ -144,6 +145,7 @@ func (x *step) mergeChildFacts(t *Task, c *record.ChildEnded) {
 		x.addArtifactSources(c.Built)
 	}
 	x.addAncestry(c.Ancestry)
+	x.addRanges(c.Ranges...)
 }
 
 // notifyParent reports the run's result to its parent, if it has one.
@@ -153,7 +155,7 @@ func (x *step) notifyParent() {
 		return
 	}
 	ended := &record.ChildEnded{Run: x.s.ID, Task: p.Task, Outcome: x.s.Outcome, Outputs: x.s.Outputs, Error: x.s.Error,
-		Source: x.s.Source, Authors: x.s.Authors, AuthorsSet: x.s.AuthorsSet, Unsaid: x.s.Unsaid, Ancestry: x.s.Ancestry, Declared: x.s.Declared}
+		Source: x.s.Source, Authors: x.s.Authors, AuthorsSet: x.s.AuthorsSet, Unsaid: x.s.Unsaid, Ancestry: x.s.Ancestry, Declared: x.s.Declared, Ranges: x.s.Ranges}
 	if x.s.Core >= coreVersionSources {
 		ended.Built = x.s.Built
 	}

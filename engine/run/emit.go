@@ -30,7 +30,7 @@ func (x *step) sendEvent(st *workflows.State) {
 	if x.s.Cause != nil {
 		depth += x.s.Cause.Depth
 	}
-	x.send(record.Event, ev.ID, record.Input{Kind: record.InEvent, Event: raw, Depth: depth})
+	x.send(record.Event, ev.ID, record.Input{Kind: record.InEvent, Event: raw, Depth: depth, Opener: x.s.Opener})
 	// Runs that the event triggers are attributed to this run's requester.
 	x.s.Outbox[len(x.s.Outbox)-1].Input.By = x.s.RequestedBy
 	h := events.Happening{State: x.s.At, Visit: x.s.Visit, Cause: &events.Cause{ID: ev.ID, Source: ev.Source, Type: ev.Type}}

@@ -48,6 +48,9 @@ type State struct {
 	Identified map[string]record.Identification `json:"identified,omitempty"` // by canonical identity: who an author is whom Roles does not list
 	Declared   []string                         `json:"declared,omitempty"`   // canonical identities of authors that a user has accounted for in this run
 
+	Ranges      []record.CommitRange `json:"ranges,omitempty"`      // the commits that Authors covers; never modified in place
+	Regressions []record.Regression  `json:"regressions,omitempty"` // environments that have lost commits since then
+
 	RolledBackBy string                     `json:"rolledBackBy,omitempty"` // the user whose retry restores an older version; counts as the run's requester from then on
 	Back         string                     `json:"back,omitempty"`         // text that describes the newer deployments that a retry would replace
 	Beside       map[string][]record.Source `json:"beside,omitempty"`       // by environment: live sources from other repositories, in addition to Ran

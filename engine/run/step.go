@@ -75,6 +75,8 @@ func stepWithProbe(d Definitions, prev *State, v int64, in record.Input, now int
 		if in.Kind != record.InIdentify {
 			x.storeIdentifications()
 		}
+		x.addOpeners()
+		x.s.Regressions = in.Regressions
 		ended := x.shedLargeResults()
 		x.dispatch()
 		x.out.Record = x.out.Record || ended
@@ -204,6 +206,7 @@ func (x *step) startRun(prev *State) {
 		x.addOpener(x.in.Start.Opener)
 	}
 	x.storeIdentifications()
+	x.addOpeners()
 	x.s.Title = x.renderTitle()
 	key, err := x.evalConcurrencyKey()
 	if err == nil {

@@ -74,3 +74,26 @@ func TestHistory_Truncated(t *testing.T) {
 		t.Errorf("got %+v", h)
 	}
 }
+
+func TestAuthors_OfSquashMerge(t *testing.T) {
+	t.Parallel()
+	r := workertest.NewRepo(t)
+	live := r.Commit("live", nil)
+	r.Git("checkout", "-q", "-b", "topic")
+	r.Author = "Ana <ana@acme.example>"
+	r.Commit("pay\x02\n\nCo-authored-by: Cy <cy@acme.example>", map[string]string{"a.txt": "1"})
+	r.Git("checkout", "-q", "main")
+	r.Author = "Ben <ben@acme.example>"
+	r.Git("-c", "user.name=Ben", "-c", "user.email=ben@acme.example", "merge", "-q", "--squash", "topic")
+	r.Git("-c", "user.name=Ben", "-c", "user.email=ben@acme.example", "commit", "-q", "--no-edit", "--author", r.Author)
+	squash := r.Git("rev-parse", "HEAD")
+	head := r.Commit("typo", nil)
+
+	c := mustClone(t, gitsrc.Request{Repository: r.Dir, Commit: head, Running: []string{live, squash}})
+	if diff := cmp.Diff([]string{"ana@acme.example", "ben@acme.example", "cy@acme.example"}, c.Authors); diff != "" {
+		t.Errorf("authors (-want +got)\n%s", diff)
+	}
+	if diff := cmp.Diff([]any{head[:12], squash[:12]}, c.Facts()[events.FactNewCommits]); diff != "" {
+		t.Errorf("new commits (-want +got)\n%s", diff)
+	}
+}

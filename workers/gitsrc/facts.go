@@ -3,6 +3,7 @@ package gitsrc
 import (
 	"cmp"
 	"encoding/json"
+	"slices"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
@@ -28,6 +29,9 @@ func (c *Checkout) Facts() map[string]any {
 	// earlier ones leave.
 	if c.Ancestry != nil {
 		addAncestry(facts, *c.Ancestry)
+	}
+	if len(c.newCommits) > 0 {
+		addFact(facts, events.FactNewCommits, abbreviateCommits(c.newCommits))
 	}
 	if c.Times != nil {
 		addFact(facts, events.FactCommitTimes, c.Times)
@@ -81,4 +85,14 @@ func addFact(facts map[string]any, name string, value any) bool {
 	}
 	delete(facts, name)
 	return false
+}
+
+// abbreviateCommits returns the value of the fact events.FactNewCommits.
+func abbreviateCommits(commits []string) (list []string) {
+	for _, commit := range commits {
+		if prefix := events.NewCommitPrefix(commit); len(list) < events.MaxNewCommits && !slices.Contains(list, prefix) {
+			list = append(list, prefix)
+		}
+	}
+	return list
 }

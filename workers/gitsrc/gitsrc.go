@@ -73,7 +73,7 @@ type Checkout struct {
 	// Committed is the commit's own committer time, or zero if that is invalid.
 	Committed time.Time
 	// Authors lists the sorted, lowercase email addresses of the authors and
-	// co-authors (Co-authored-by trailers) of the commits that are in Commit but
+	// co-authors (Co-authored-by and Author lines) of the commits that are in Commit but
 	// not in Since or in one of Running. If there are no such commits, it lists the
 	// authors of Commit, because rolling back to an older commit is also a change.
 	// The repository's mailmap is ignored, because an author could use it to
@@ -92,6 +92,8 @@ type Checkout struct {
 	// commits. They are nil unless they were requested and could be read.
 	Ancestry *events.CommitAncestry
 	Times    *events.CommitTimes
+
+	newCommits []string // the commits whose authors count; may have duplicates
 }
 
 // Clone creates a Checkout. The error is an *Error with one of the codes above,

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"net/mail"
 	"os"
 	"path/filepath"
 	"slices"
@@ -35,7 +34,7 @@ func (g *git) describe(ctx context.Context, c *Checkout, since []string) error {
 		fmt.Fprintln(g.note, c.Unknown)
 		return nil
 	}
-	c.Authors, c.Commits, c.Whole = found.authors, found.commits, found.fullHistoryReason
+	c.Authors, c.Commits, c.Whole, c.newCommits = found.authors, found.commits, found.fullHistoryReason, found.hashes
 	if len(uniqueNonEmpty(since)) > 0 {
 		if c.History, err = g.listNewCommits(ctx, c.Commit, found.since); err != nil { // the list is only informational
 			fmt.Fprintf(g.note, "cannot list the new commits: %v\n", err)
@@ -79,6 +78,7 @@ type changeSet struct {
 	commits           int
 	fullHistoryReason string   // why the entire history is new, if it is
 	since             []string // the baseline commits that exist in the repository
+	hashes            []string // the commits whose authors count
 }
 
 // changesSinceAny returns the changes in commit that at least one of since
@@ -93,7 +93,7 @@ func (g *git) changesSinceAny(ctx context.Context, commit string, since []string
 		if err != nil {
 			return changeSet{}, err
 		}
-		all = changeSet{append(all.authors, found.authors...), max(all.commits, found.commits), cmp.Or(all.fullHistoryReason, found.fullHistoryReason), append(all.since, found.since...)}
+		all = changeSet{append(all.authors, found.authors...), max(all.commits, found.commits), cmp.Or(all.fullHistoryReason, found.fullHistoryReason), append(all.since, found.since...), append(all.hashes, found.hashes...)}
 	}
 	slices.Sort(all.authors)
 	all.authors = slices.Compact(all.authors)
@@ -104,7 +104,7 @@ func (g *git) changesSinceAny(ctx context.Context, commit string, since []string
 // no longer in the repository, as after a history rewrite, everything is new.
 func (g *git) changesSince(ctx context.Context, commit, since string) (found changeSet, err error) {
 	if since == "" {
-		found.authors, _, err = g.authors(ctx, "-1", commit)
+		found.authors, found.hashes, err = g.authors(ctx, "-1", commit)
 		found.commits = 1
 		return found, err
 	}
@@ -127,8 +127,9 @@ func (g *git) changesSince(ctx context.Context, commit, since string) (found cha
 		return found, err
 	}
 	found.since = []string{full}
-	if found.authors, found.commits, err = g.authors(ctx, full+".."+commit); err == nil && found.commits == 0 {
-		found.authors, _, err = g.authors(ctx, "-1", commit)
+	found.authors, found.hashes, err = g.authors(ctx, full+".."+commit)
+	if found.commits = len(found.hashes); err == nil && found.commits == 0 {
+		found.authors, found.hashes, err = g.authors(ctx, "-1", commit)
 	}
 	return found, err
 }
@@ -139,7 +140,7 @@ func (g *git) allChanges(ctx context.Context, commit, why string) (changeSet, er
 		return changeSet{}, fmt.Errorf("%s, and %w", why, err)
 	}
 	authors, commits, err := g.authors(ctx, commit)
-	return changeSet{authors: authors, commits: commits, fullHistoryReason: why}, err
+	return changeSet{authors: authors, commits: len(commits), hashes: commits, fullHistoryReason: why}, err
 }
 
 // checkHistoryComplete returns an error unless all commits in a range are
@@ -164,45 +165,29 @@ func (g *git) checkHistoryComplete(ctx context.Context, commits string) error {
 	return nil
 }
 
-func (g *git) authors(ctx context.Context, args ...string) ([]string, int, error) {
-	const format = "%H%x00%ae%x00%(trailers:key=Co-authored-by,valueonly=true,unfold=true,separator=%x01)%x02"
-	out, err := g.run(ctx, append([]string{"log", "--no-mailmap", "--format=" + format}, append(args, "--")...)...)
+// authors returns the authors and the hashes of the commits that args select, newest
+// first.
+func (g *git) authors(ctx context.Context, args ...string) (authors, commits []string, err error) {
+	out, err := g.run(ctx, append([]string{"log", "--no-mailmap", "--format=%H%x00%ae%x00%B%x00"}, append(args, "--")...)...)
 	if err != nil {
-		return nil, 0, g.cloneError(err)
+		return nil, nil, g.cloneError(err)
+	}
+	fields := strings.Split(out, "\x00")
+	if len(fields)%3 != 1 {
+		return nil, nil, errors.New("cannot parse git log output")
 	}
 	found := map[string]bool{}
-	entries := strings.Split(strings.TrimSpace(out), "\x02")
-	entries = entries[:len(entries)-1]
-	for _, entry := range entries {
-		parts := strings.SplitN(strings.TrimSpace(entry), "\x00", 3)
-		if len(parts) != 3 {
-			return nil, 0, errors.New("cannot parse git log output")
-		}
-		author := normalizeEmail(parts[1])
+	for entry := range slices.Chunk(fields[:len(fields)-1], 3) {
+		commit, author := strings.TrimSpace(entry[0]), normalizeEmail(entry[1])
 		if author == "" {
-			return nil, 0, fmt.Errorf("commit %s has no author email address", short(parts[0]))
+			return nil, nil, fmt.Errorf("commit %s has no author email address", short(commit))
 		}
-		found[author] = true
-		for co := range strings.SplitSeq(parts[2], "\x01") {
-			if a := coAuthor(co); a != "" {
-				found[a] = true
-			}
+		commits, found[author] = append(commits, commit), true
+		for _, address := range coAuthors(entry[2]) {
+			found[address] = true
 		}
 	}
-	return slices.Sorted(maps.Keys(found)), len(entries), nil
-}
-
-// coAuthor returns the address in "Name <address>".
-func coAuthor(trailer string) string {
-	if a, err := mail.ParseAddress(strings.TrimSpace(trailer)); err == nil {
-		return normalizeEmail(a.Address)
-	}
-	_, rest, ok := strings.Cut(trailer, "<")
-	if !ok {
-		return ""
-	}
-	in, _, _ := strings.Cut(rest, ">")
-	return normalizeEmail(in)
+	return slices.Sorted(maps.Keys(found)), commits, nil
 }
 
 func normalizeEmail(s string) string {

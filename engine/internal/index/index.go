@@ -34,6 +34,7 @@ type Index struct {
 	marks     map[string]marks                 // marks on artifacts, by artifact digest
 	marked    atomic.Int64                     // how many digests have marks
 	authors   map[string]record.Identification // by canonical identity
+	openers   map[string][]string              // by abbreviated commit: who opened the pull requests that it merged
 	listeners *listeners
 	schedules map[string]bool // IDs of all schedules ever observed
 	last      map[int]uint64  // sequence of the last record by partition
@@ -59,7 +60,7 @@ type Page struct {
 // New returns an empty index.
 func New() *Index {
 	return &Index{runs: newRuns(), envs: map[string]environment{}, marks: map[string]marks{}, authors: map[string]record.Identification{}, listeners: newListeners(), schedules: map[string]bool{}, last: map[int]uint64{}, watch: map[chan struct{}]bool{},
-		flagEnvironments: map[string][]string{}, environmentFlags: map[string][]string{}}
+		openers: map[string][]string{}, flagEnvironments: map[string][]string{}, environmentFlags: map[string][]string{}}
 }
 
 // Observe indexes the state of an aggregate after a record. It is a

@@ -129,6 +129,8 @@ func (p *partition) step(k key, q *queue, in record.Input) (r *record.Record, ne
 		}
 		if o.o.Versions != nil {
 			o.addVersions(d, prev, &r.In)
+			r.In.Merges = run.MissingMerges(d, prev, r.In, o.o.Versions.Openers)
+			r.In.Regressions = run.FindRegressions(d, prev, r.In, o.liveVersions)
 			o.addIdentifications(prev, &r.In)
 		}
 		if prev != nil {
@@ -146,6 +148,7 @@ func (p *partition) step(k key, q *queue, in record.Input) (r *record.Record, ne
 		if k.agg == record.Schedule && in.Kind == record.InTimer {
 			r.In.Commit = new(env.CommitOf(cat, k.id))
 		}
+		r.In.StoreMerge = in.Kind == record.InEvent
 		t, err := env.Step(cat, k.agg, k.id, q.state, r.V, r.In, now)
 		if err != nil {
 			return nil, nil, answer, err
@@ -237,6 +240,15 @@ func (o *Owner) addVersions(d run.Definitions, prev *run.State, in *record.Input
 			in.Marks = append(in.Marks, o.o.Versions.MarksOn(digest)...)
 		}
 	}
+}
+
+// liveVersions returns the versions of an environment, or nil if it has none.
+func (o *Owner) liveVersions(name string) *record.Versions {
+	e := o.o.Versions.Environment(name)
+	if e == nil || e.History == nil {
+		return nil
+	}
+	return &record.Versions{Live: e.History.Live, RolledBack: e.History.RolledBack}
 }
 
 // addIdentifications adds to a run's input the identifications of its authors that are

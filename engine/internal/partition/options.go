@@ -85,6 +85,8 @@ type Versions interface {
 	MarksOn(digest string) []record.Mark
 	// Identification returns the identification of an author; its version is 0 if there is none.
 	Identification(author string) record.Identification
+	// Openers returns the accounts that opened the pull requests that an abbreviated commit merged.
+	Openers(commit string) []string
 }
 
 // Workers provides access to the workers that run tasks.

@@ -57,6 +57,8 @@ func TestRead_CIRunHasBranchOnlyForOwnBranch(t *testing.T) {
 		{connect.Gitea, actions(`"event":"pull_request","path":"ci.yml@refs/heads/main"`), "cause=mergeRequest"},
 		{connect.GitLab, pipeline(`"source":"web"`, "null"), "branch=main fork=false cause=manual"},
 		{connect.GitLab, pipeline(`"source":"external_pull_request_event"`, "null"), "from=main cause=mergeRequest"},
+		{connect.GitLab, pipeline(`"source":"parent_pipeline"`, "null"), "from=main cause=other"},
+		{connect.GitLab, pipeline(`"source":"parent_pipeline","tag":true`, "null"), "from=main cause=other"},
 		{connect.GitLab, pipeline(`"source":"parent_pipeline"`, `{"iid":7,"source_project_id":2,"target_project_id":1}`), "from=main number=7 fork=true cause=mergeRequest"},
 	} {
 		event := "workflow_run"
@@ -66,6 +68,15 @@ func TestRead_CIRunHasBranchOnlyForOwnBranch(t *testing.T) {
 		e := readOne(t, c.kind, event, c.body).Events[0]
 		if got := formatFields(e, "branch", "tag", "from", "number", "fork", "cause"); got != c.want || e.run.Name != "CI" {
 			t.Errorf("%s %s:\ngot %q named %q, want %q named CI", c.kind, c.body, got, e.run.Name, c.want)
+		}
+	}
+}
+
+func TestRead_GitLabChildPipelineHasItsOwnDefaultName(t *testing.T) {
+	for source, want := range map[string]string{"push": "pipeline", "pipeline": "pipeline", "parent_pipeline": "child pipeline"} {
+		e := readOne(t, connect.GitLab, "Pipeline Hook", `{"object_attributes":{"status":"success","ref":"main","source":"`+source+`"}}`).Events[0]
+		if e.run.Name != want {
+			t.Errorf("%s: named %q, want %q", source, e.run.Name, want)
 		}
 	}
 }

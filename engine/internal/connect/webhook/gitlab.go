@@ -130,13 +130,19 @@ func parseGitLabPipeline(p forgeapi.Payload, _ string) []Event {
 	}
 	e := labEvent(p)
 	e.Type, e.ID = labRuns[status], fmt.Sprintf("pipeline/%d/%s", id, status)
-	e.run = &ciRun{Name: cmp.Or(r.Text("name"), "pipeline"), URI: cmp.Or(r.Text("url"), fmt.Sprintf("%s/-/pipelines/%d", e.Page, id)), Outcome: labOutcomes[status]}
+	child, name := r.Text("source") == "parent_pipeline", "pipeline"
+	if child {
+		name = "child pipeline"
+	}
+	e.run = &ciRun{Name: cmp.Or(r.Text("name"), name), URI: cmp.Or(r.Text("url"), fmt.Sprintf("%s/-/pipelines/%d", e.Page, id)), Outcome: labOutcomes[status]}
 	e.Subject, e.Commit, e.Link, e.At = strconv.FormatInt(id, 10), r.Text("sha"), e.run.URI, parseTime(cmp.Or(r.Text("finished_at"), r.Text("created_at")))
 	e.Title, e.Author, e.Cause = p.Text("commit.message"), p.Text("commit.author.email"), runCause(r.Text("source"))
 	e.messages = []string{e.Title}
 	switch ref, change := r.Text("ref"), p.In("merge_request"); {
 	case change != nil || e.Cause == causeMergeRequest: // ref is the source branch, which a fork can name freely
 		e.Cause, e.From, e.Number, e.Fork = causeMergeRequest, cmp.Or(change.Text("source_branch"), ref), change.Int("iid"), fromFork(change)
+	case child: // its result says nothing about the branch or tag, because the parent can still fail
+		e.From = ref
 	case r.Is("tag"):
 		e.Tag, e.Fork = ref, new(false)
 	case e.Cause != "":
