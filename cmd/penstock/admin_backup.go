@@ -158,6 +158,7 @@ retried.`,
 				a.printNote("the backup contains no keys: copy the old server's task-key.pem to %s before the first start, or these workers will reject their tasks until they get new credentials: %s", o.Dir, strings.Join(workers, ", "))
 			}
 			a.printNote("credentials were restored as of %s: check penstock auth list and revoke those of users who have left since", a.formatTime(m.Began))
+			a.printNote("secrets that were replaced or revoked since the backup work again: renew each such credential (penstock auth KIND renew NAME), then run penstock auth KIND revoke NAME --old; check penstock auth session list too")
 			a.printRestoreChecklist(checklist)
 			a.printNote("all runs are stopped: start the server, check what is deployed, then run penstock admin new-epoch --all --reason TEXT")
 			return nil
@@ -185,6 +186,7 @@ func (a *app) printRestoreChecklist(list *engine.RestoreChecklist) {
 	if folder, ok := strings.CutPrefix(list.Owner, "folder:"); ok {
 		a.printNote("the folder %s owns the installation: if it has another path on this host, run penstock admin owner PATH", oneLine(folder))
 	}
+	a.printNote("authors are known as of the backup, so an author may be able to approve: repeat later penstock identify and penstock authors commands, and check who opened the pull requests that were merged since")
 	a.printNote("repeat what was done since the backup: holds (penstock environments hold), marks of bad versions, cancellations, connections, and definitions applied with penstock apply")
 }
 
