@@ -35,7 +35,8 @@
 // events.CommitHistory), the commit's subject and committedAt time, and its
 // branch and tag (omitted if the repository could not be queried). The facts
 // ancestry (events.CommitAncestry) and commitTimes (events.CommitTimes) let the
-// engine order commits and measure lead time.
+// engine order commits and measure lead time. The fact newCommits lists the
+// commits that authors covers.
 //
 // Error codes: those of package gitsrc, bad_inputs, no_build_command,
 // build_failed, no_artifact, and store_failed, which is retryable. Image builds

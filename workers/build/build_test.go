@@ -115,7 +115,7 @@ func TestAGoModuleIsBuiltFromItsCommit(t *testing.T) {
 	}
 	want := map[string]any{"authors": []string{"ana@acme.example"}, "commits": 1, "subject": "the change", "commit": res.Outputs["commit"],
 		"committedAt": "2026-11-23T12:00:00Z", "branch": "main", "tag": "", "ancestry": map[string]any{"depth": 1.0},
-		"commitTimes": map[string]any{"times": []any{1795435200.0}, "parents": []any{[]any{}}}}
+		"commitTimes": map[string]any{"times": []any{1795435200.0}, "parents": []any{[]any{}}}, "newCommits": []any{res.Outputs["commit"].(string)[:12]}}
 	if diff := cmp.Diff(want, res.Facts); diff != "" {
 		t.Errorf("facts (-want +got)\n%s", diff)
 	}
