@@ -199,6 +199,9 @@ func TestBacktest_UnrecordedIsUnknown(t *testing.T) {
 	if wantOneClause(t, got, events.BacktestUnknown, "no approval in state second"); len(got.Untested) == 0 {
 		t.Error("the new transition is not listed as untested")
 	}
+	if got = edited(backtestRules{production: "breakGlass: {roles: [oncall]}"}); len(got.Untested) != 1 {
+		t.Errorf("emergency access is not listed as untested: %+v", got)
+	}
 	s.wantRejected("ana", events.VerbBacktest, backtestRequest(backtestRules{gate: "audit.hihg == 0"}.documents()...), events.CodeInvalid, "definitions.yaml:")
 }
 

@@ -252,10 +252,27 @@ func Untested(before, after *workflows.Catalog, reader *workflows.Reader) (lines
 	for name, w := range c.Workflows {
 		c.Workflows[name] = withWorkflowRules(w, after.Workflows[name])
 	}
+	for name, e := range c.Environments {
+		if was := before.Environments[name]; was != nil {
+			c.Environments[name] = withUntestedSettings(e, was)
+		}
+	}
 	for _, change := range compare.Catalogs(c, after) {
-		if change.Kind == workflows.KindRoles && reader.Everything() || change.Kind == workflows.KindWorkflow && reader.Run(change.Name) {
+		if change.Kind == workflows.KindEnvironment || change.Kind == workflows.KindRoles && reader.Everything() || change.Kind == workflows.KindWorkflow && reader.Run(change.Name) {
 			lines = append(lines, change.String())
 		}
 	}
 	return lines
+}
+
+// withUntestedSettings returns an environment with the settings of source that restrict
+// runs but that a backtest does not evaluate. Everyone may read those.
+func withUntestedSettings(e, source *workflows.Environment) *workflows.Environment {
+	e = new(*e)
+	e.Spec.BreakGlass, e.Spec.Rollback = source.Spec.BreakGlass, source.Spec.Rollback
+	if e.Spec.Windows != nil && source.Spec.Windows != nil {
+		e.Spec.Windows = new(*e.Spec.Windows)
+		e.Spec.Windows.AtEnd = source.Spec.Windows.AtEnd
+	}
+	return e
 }
