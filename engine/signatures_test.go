@@ -99,3 +99,29 @@ func TestSigners_ShownToApproversAndCheckedOnRollback(t *testing.T) {
 	s.wantRun(s.rollBack("jonas", events.RollbackEnvironment{Environment: "production"}).Run.ID, "", "untrusted key")
 	s.verifyRecords()
 }
+
+// A rule must judge each artifact that enters, however the workflow names it.
+func TestSigners_CoverPlainDeployTasks(t *testing.T) {
+	t.Parallel()
+	key := newPublicKey(t)
+	const plain = "task: deploy, environment: production, with: {strategy: recreate, artifact: '${{ inputs.mode }}'}"
+	for name, doc := range map[string]string{
+		"state":   workflowDoc("other", "", deployState("production", "plain"), "plain: {"+plain+", next: done, onFail: stopped}"),
+		"finally": workflowDoc("other", "finally: [{"+plain+"}]", deployState("production", "done")),
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newDeployHarness(t, signedPolicyDoc(key), environmentDoc("production"), doc)
+			s.overrideResult = func(task *events.Task) *events.Result {
+				if task.Kind != "build" {
+					return nil
+				}
+				r := s.buildResult(task)
+				r.Facts[events.FactSignatures] = []events.Signature{{Type: "build", Key: events.KeyFingerprint(key)}}
+				return &r
+			}
+			s.wantRun(s.startRelease("other", "v1", "mode", s.digestOf("v9")), "", "no build task of this run signed it")
+			s.wantDeployed("production", "v1")
+			s.verifyRecords()
+		})
+	}
+}

@@ -19,7 +19,7 @@ import (
 // artifactsFor returns the sorted artifacts that the run would deploy to an
 // environment or execute there with a run task.
 func (x *step) artifactsFor(env string) []string {
-	artifacts := append(x.artifactsToDeploy(env), x.artifactsToRun(env)...)
+	artifacts := slices.Concat(x.artifactsToDeploy(env), x.artifactsToRun(env), x.finallyArtifacts(env))
 	slices.Sort(artifacts)
 	return slices.Compact(artifacts)
 }
@@ -67,6 +67,7 @@ func (x *step) artifactsIn(st *workflows.State, env string) []string {
 			artifacts = append(artifacts, text)
 		}
 	}
+	artifacts = append(artifacts, x.deployInputArtifacts(st, env)...)
 	slices.Sort(artifacts)
 	return slices.Compact(artifacts)
 }
