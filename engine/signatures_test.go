@@ -70,6 +70,13 @@ func TestSigners_RejectEachProblemByName(t *testing.T) {
 		s.wantRun(id, "", c.text)
 	}
 	s.wantDeployed("production", "")
+	results := ""
+	for _, d := range s.backtest("ana", backtestRequest(signedPolicyDoc(own))).Differences {
+		results += d.Result + " "
+	}
+	if results != "unknown allowed " {
+		t.Errorf("a backtest of another signer gives %q", results)
+	}
 	if keys, _ := s.started[0].With[events.InputSignerKeys].([]any); len(keys) != 2 {
 		t.Errorf("the image task got the keys %v", keys)
 	}

@@ -29,8 +29,14 @@ func (y *probeStep) workflowClause(kind, name, source string) events.BacktestCla
 }
 
 func unknownClause(c events.BacktestClause, reason string) []events.BacktestClause {
-	c.Result, c.Reason = events.BacktestUnknown, reason
-	return []events.BacktestClause{c}
+	return asUnknown([]events.BacktestClause{c}, reason)
+}
+
+func asUnknown(clauses []events.BacktestClause, reason string) []events.BacktestClause {
+	for i := range clauses {
+		clauses[i].Result, clauses[i].Reason = events.BacktestUnknown, reason
+	}
+	return clauses
 }
 
 // evalClause evaluates a condition, and returns c with the details unless it is true.
@@ -229,9 +235,9 @@ func (y *probeStep) ownApprovalClauses(a *Approval, spec *workflows.Approval) (c
 	case len(clauses) == 0:
 		return nil
 	case len(auto) > 0 && auto[0].Result == events.BacktestUnknown: // it may have waived the other clauses
-		return auto
+		return append(auto, asUnknown(clauses, "it does not pass, but auto may have waived it")...)
 	case slices.Contains(spec.Exclude, "authors") && !y.authorsKnown():
-		return unknownClause(y.workflowClause(events.ClauseApproval, "exclude", "authors"), "the run did not record who its authors are")
+		return asUnknown(clauses, "the run did not record who its authors are")
 	}
 	return append(clauses, auto...)
 }
@@ -248,7 +254,7 @@ func (y *probeStep) requirementClauses(env string, votes []Decision) (clauses []
 		for _, artifact := range y.artifactsToCheck(r) {
 			if failing := y.evalClause(c, r.Expression, r.Message, y.ruleScope(r, artifact, votes)); failing != nil {
 				if r.ReadsAttestations() && len(y.signerOwners(env)) > 0 && y.lacksSignatureCheck(artifact) {
-					failing = unknownClause(c, "the run did not check the signatures of "+abbreviate(artifact)+" with these keys")
+					failing = unknownClause(c, "the run did not check the signatures of "+abbreviate(artifact)+" with the keys of "+describeSigners(y.trustedSigners(env, r.documentName())))
 				}
 				clauses = append(clauses, failing...)
 				break
@@ -256,6 +262,14 @@ func (y *probeStep) requirementClauses(env string, votes []Decision) (clauses []
 		}
 	}
 	return clauses
+}
+
+func describeSigners(signers []*workflows.Signer) string {
+	var names []string
+	for _, s := range signers {
+		names = append(names, s.Name+" ("+abbreviate(events.KeyFingerprint(s.Key))+")")
+	}
+	return render.And(names)
 }
 
 // lacksSignatureCheck reports whether an artifact may have a signature that the run could

@@ -50,10 +50,11 @@ func compareClauses(before, after []events.BacktestClause) []events.BacktestClau
 		}
 		return failed
 	}
-	// Only unknown rules remain. One that both sets have makes no difference.
+	// Only unknown rules remain. One that is unknown in both sets for the same reason makes
+	// no difference.
 	onlyIn := func(a, b []events.BacktestClause) []events.BacktestClause {
 		return slices.DeleteFunc(slices.Clone(a), func(c events.BacktestClause) bool {
-			return slices.ContainsFunc(b, func(other events.BacktestClause) bool { return isSameRule(c, other) })
+			return slices.ContainsFunc(b, func(other events.BacktestClause) bool { return isSameRule(c, other) && c.Reason == other.Reason })
 		})
 	}
 	if added := onlyIn(after, before); len(added) > 0 {
