@@ -202,6 +202,10 @@ func TestBacktest_UnrecordedIsUnknown(t *testing.T) {
 	if got = edited(backtestRules{production: "breakGlass: {roles: [oncall]}"}); len(got.Untested) != 1 {
 		t.Errorf("emergency access is not listed as untested: %+v", got)
 	}
+	var page events.BacktestPage
+	if s.mustSucceed("ana", events.VerbBacktest, backtestRequest(strings.Replace(policyDoc("typo", "size(approvals) > 1"), "production", "prodution", 1)), &page); len(page.Warnings) != 1 {
+		t.Errorf("a policy that matches nothing gives no warning: %+v", page)
+	}
 	s.wantRejected("ana", events.VerbBacktest, backtestRequest(backtestRules{gate: "audit.hihg == 0"}.documents()...), events.CodeInvalid, "definitions.yaml:")
 }
 

@@ -107,6 +107,32 @@ func TestSigners_ShownToApproversAndCheckedOnRollback(t *testing.T) {
 	s.verifyRecords()
 }
 
+func TestSigners_StopIsExemptAndExpeditedRollbackIsNot(t *testing.T) {
+	t.Parallel()
+	key := newPublicKey(t)
+	found := []events.Signature{{Type: "build", Key: events.KeyFingerprint(key)}}
+	mixed := func(key string) string {
+		return policyDoc("signed", `size(approvals) > 0 && size(attestations) > 0`) + "\n  " + signersYAML("ci", key)
+	}
+	s := signedHarness(t, &found, mixed(key), environmentDoc("production", "rollback: {roles: [oncall]}"))
+	for _, version := range []string{"v1", "v2", "v3"} {
+		s.approve("li", s.startRelease("release", version))
+	}
+	s.rollBack("jonas", events.RollbackEnvironment{Environment: "production"})
+	s.wantDeployed("production", "v1 v2 v3 v2")
+
+	s.approve("li", s.startRelease("release", "v4"))
+	s.apply(mixed(newPublicKey(t)))
+	blocked := s.rollBack("jonas", events.RollbackEnvironment{Environment: "production"}).Run.ID
+	s.wantRun(blocked, "", "untrusted key")
+	s.mustSucceed("ana", events.VerbCancel, events.CancelRun{ID: s.nextRequestID(), Run: blocked}, nil)
+
+	s.apply(signedPolicyDoc(key))
+	s.mustSucceed("ana", events.VerbEnvStop, events.StopEnvironment{ID: s.nextRequestID(), Environment: "production", Reason: "retired"}, nil)
+	s.wantDeployed("production", "v1 v2 v3 v2 v4 stop")
+	s.verifyRecords()
+}
+
 // A rule must judge each artifact that enters, however the workflow names it.
 func TestSigners_CoverPlainDeployTasks(t *testing.T) {
 	t.Parallel()
@@ -126,7 +152,7 @@ func TestSigners_CoverPlainDeployTasks(t *testing.T) {
 				r.Facts[events.FactSignatures] = []events.Signature{{Type: "build", Key: events.KeyFingerprint(key)}}
 				return &r
 			}
-			s.wantRun(s.startRelease("other", "v1", "mode", s.digestOf("v9")), "", "no build task of this run signed it")
+			s.wantRun(s.startRelease("other", "v1", "mode", s.digestOf("v9")), "", "no build task of this run signed sha256:")
 			s.wantDeployed("production", "v1")
 			s.verifyRecords()
 		})

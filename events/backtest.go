@@ -28,6 +28,8 @@ type BacktestPage struct {
 	// Untested describes the changes that a backtest does not evaluate. Only the first
 	// page has it.
 	Untested []string `json:"untested,omitempty"`
+	// Warnings names the selectors in the files that match nothing. Only the first page has it.
+	Warnings []string `json:"warnings,omitempty"`
 	// Kept lists the active policies that Prune would remove. Only the first page has it.
 	Kept      []string `json:"kept,omitempty"`
 	Next      string   `json:"next,omitempty"`      // the cursor of the next page; empty on the last

@@ -27,6 +27,7 @@ type backtestOutput struct {
 	Differences []events.BacktestRun `json:"differences"`
 	Untested    []string             `json:"untested"`
 	Kept        []string             `json:"kept"`
+	Warnings    []string             `json:"warnings"`
 }
 
 func (a *app) backtestCommand() *cobra.Command {
@@ -87,7 +88,7 @@ higher for errors.`,
 
 // fetchBacktest requests every page of a backtest, and shows progress on a terminal.
 func (a *app) fetchBacktest(ctx context.Context, request events.Backtest) (backtestOutput, error) {
-	out := backtestOutput{From: request.From, To: request.To, Differences: []events.BacktestRun{}, Untested: []string{}, Kept: []string{}}
+	out := backtestOutput{From: request.From, To: request.To, Differences: []events.BacktestRun{}, Untested: []string{}, Kept: []string{}, Warnings: []string{}}
 	showProgress := isTerminal(a.stderr)
 	if showProgress {
 		defer fmt.Fprint(a.stderr, "\r\x1b[K")
@@ -100,6 +101,7 @@ func (a *app) fetchBacktest(ctx context.Context, request events.Backtest) (backt
 		}
 		out.Tested, out.Hidden, scanned, request.Cursor = out.Tested+page.Tested, out.Hidden+page.Hidden, scanned+page.Scanned, page.Next
 		out.Differences, out.Untested, out.Kept = append(out.Differences, page.Differences...), append(out.Untested, page.Untested...), append(out.Kept, page.Kept...)
+		out.Warnings = append(out.Warnings, page.Warnings...)
 		if showProgress {
 			fmt.Fprintf(a.stderr, "\r%s  %s tested\x1b[K", progressBar(scanned, scanned+page.Remaining), render.Count(out.Tested, "run"))
 		}
@@ -154,20 +156,28 @@ func (a *app) printBacktest(out backtestOutput) {
 	if out.Hidden > 0 {
 		a.printNote("%s not tested: you do not have permission to read them", render.Count(out.Hidden, "run"))
 	}
+	for _, warning := range out.Warnings {
+		a.printNote("warning: %s", oneLine(warning))
+	}
 	if len(out.Kept) > 0 {
 		a.printNote("still active but not in the files: %s; add --prune to test their removal", strings.Join(out.Kept, ", "))
 	}
 }
 
 func (a *app) printBacktestRun(d events.BacktestRun) {
-	history := cmp.Or(render.Outcome(d.Outcome), "still running")
+	history := "not finished"
+	if d.Outcome != "" {
+		history = render.Outcome(d.Outcome)
+	}
 	for _, r := range d.RolledBack {
 		history += fmt.Sprintf(", rolled back in %s on %s", r.Environment, r.At.Format(time.DateOnly))
 	}
 	fmt.Fprintf(a.stdout, "  %s  %s  %s  (%s)\n", d.Run, a.formatTime(d.StartedAt), oneLine(d.Title), history)
 	for _, c := range d.Clauses {
 		rule := joinWords(c.Kind, quoteIfSet(c.Name), "of "+c.Document, prefixIfSet("at ", c.State))
-		if c.Result != d.Result {
+		if c.Result == events.BacktestAllowed {
+			rule = "stopped by the active " + rule
+		} else if c.Result != d.Result {
 			rule += " (" + c.Result + ")"
 		}
 		fmt.Fprintln(a.stdout, "    "+oneLine(rule+prefixIfSet(": ", cmp.Or(c.Part, c.Source))))

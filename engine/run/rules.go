@@ -51,7 +51,7 @@ func (x *step) environmentRules(envs []string) []envRule {
 		add := func(of string, list []*workflows.Rule) {
 			for i, r := range list {
 				rule := envRule{name, e.Metadata.Name, of, fmt.Sprintf("spec.require[%d]", i), r}
-				if exempt := x.isExpedited() && rule.readsVotes() || rule.readsOnlyArtifact() && x.onlyRunsLive(name); !exempt {
+				if !x.isExemptFrom(rule) {
 					rules = append(rules, rule)
 				}
 			}
@@ -64,6 +64,15 @@ func (x *step) environmentRules(envs []string) []envRule {
 		}
 	}
 	return rules
+}
+
+// isExemptFrom reports whether a rule does not apply to this run. An expedited rollback
+// skips rules about votes, and rules about the incoming artifact need one.
+func (x *step) isExemptFrom(r envRule) bool {
+	if x.isExpedited() && r.readsVotes() {
+		return !x.lacksTrustedSignature(r)
+	}
+	return r.readsOnlyArtifact() && (x.onlyRunsLive(r.env) || r.ReadsAttestations() && len(x.signerOwners(r.env)) > 0 && x.onlyStops(r.env))
 }
 
 // ruleScope returns the variables, other than run, that an environment's rules can

@@ -132,6 +132,25 @@ func (x *step) attestationsScope(artifact string, signers []*workflows.Signer) [
 	return list
 }
 
+// lacksTrustedSignature reports whether a rule reads signatures and an artifact has none
+// from its signers.
+func (x *step) lacksTrustedSignature(r envRule) bool {
+	signers := x.trustedSigners(r.env, r.documentName())
+	return r.ReadsAttestations() && len(signers) > 0 &&
+		slices.ContainsFunc(x.artifactsToCheck(r), func(artifact string) bool { return len(x.attestationsScope(artifact, signers)) == 0 })
+}
+
+// onlyStops reports whether the workflow is that of penstock environments stop, whose only
+// work takes an environment's artifact down.
+func (x *step) onlyStops(env string) bool {
+	states := slices.DeleteFunc(x.d.Workflow.Ordered(), func(st *workflows.State) bool { return st.Final != "" })
+	if len(states) != 1 || states[0].Deploy == nil || states[0].Undo != nil || len(x.d.Workflow.Spec.Finally) > 0 {
+		return false
+	}
+	action := states[0].Deploy.With["action"]
+	return action != nil && (action.Value == "stop" || action.Value == "remove") && x.d.Now.Known(states[0].Deploy.Environment) == env
+}
+
 func (x *step) signaturesOf(artifact string) []events.Signature {
 	return slices.DeleteFunc(slices.Clone(x.s.Signatures), func(s events.Signature) bool { return s.Digest != events.ArtifactDigest(artifact) })
 }
@@ -141,18 +160,24 @@ func (x *step) signaturesOf(artifact string) []events.Signature {
 func (x *step) explainSignatures(r envRule, artifact string) string {
 	signers, found := x.trustedSigners(r.env, r.documentName()), x.signaturesOf(artifact)
 	switch {
-	case !r.ReadsAttestations() || artifact == "" || len(signers)+len(found) == 0:
+	case !r.ReadsAttestations() || len(signers)+len(found) == 0:
 		return ""
+	case artifact == "":
+		return "the run has no artifact for " + r.envName + " yet; run tasks without one in another environment, or limit the policy to the workflows that deploy"
 	case len(signers) == 0:
 		return r.ownerName() + " lists no signers to trust"
 	case len(found) == 0:
-		return "no build task of this run signed it, and no image task verified it"
+		return "no build task of this run signed " + abbreviate(artifact) + ", and no image task verified it"
 	}
 	var parts []string
 	for _, s := range found {
 		parts = append(parts, describeSignature(s, signerOf(s, signers)))
 	}
-	return joinWithSemicolons(render.Limit(slices.Compact(parts), maxListedItems))
+	text := joinWithSemicolons(render.Limit(slices.Compact(parts), maxListedItems))
+	if len(x.artifactsFor(r.env)) > 1 {
+		text += " (" + abbreviate(artifact) + ")"
+	}
+	return text
 }
 
 var signatureNouns = map[string]string{events.SignatureBuild: "build provenance", events.SignatureSBOM: "SBOM attestation",

@@ -59,6 +59,7 @@ func (s *Service) backtestDefinitions(ctx context.Context, who Principal, req ev
 	}
 	if req.Cursor == "" {
 		page.Untested = truncateForEvent(backtest.Untested(preview.Active, preview.Changed, reader))
+		page.Warnings = unmatchedSelectors(preview.Problems)
 		if !req.Prune {
 			page.Kept = preview.Absent
 		}
@@ -91,6 +92,18 @@ func (s *Service) previewForBacktest(req events.Backtest, reader *workflows.Read
 		return preview, notFoundErrorf(events.MissingDefinition, "workflow %s not found", req.Workflow)
 	}
 	return preview, nil
+}
+
+// unmatchedSelectors returns the warnings about selectors in a request's files that match
+// nothing. A misspelled one looks like a change without effect.
+func unmatchedSelectors(problems []workflows.Problem) (warnings []string) {
+	for _, p := range problems {
+		if name, given := strings.CutPrefix(p.Pos.File, backtestFilePrefix); given && p.Code == "matches-nothing" {
+			p.Pos.File = name
+			warnings = append(warnings, p.Error())
+		}
+	}
+	return truncateForEvent(warnings)
 }
 
 const (

@@ -126,6 +126,7 @@ func (s *statement) claims() events.Signature {
 	for _, source := range append(p.BuildDefinition.ResolvedDependencies, p.Materials...) {
 		if commit := cmp.Or(source.Digest["gitCommit"], source.Digest["sha1"]); commit != "" {
 			repository, _, _ := strings.Cut(strings.TrimPrefix(source.URI, "git+"), "@refs/")
+			repository, _, _ = strings.Cut(repository, "#") // BuildKit appends the ref as a fragment
 			out.Repository, out.Commit = render.TruncateBytes(repository, maxClaimBytes), render.TruncateBytes(commit, maxClaimBytes)
 			break
 		}
