@@ -40,9 +40,23 @@ func (k *docChecker) checkTarget(e *Environment) {
 			k.warnAtKey(path, "unknown-target", "use one of "+strings.Join(targets.Kinds(), ", ")+"."+custom, "unknown kind of target %q", kind)
 		}
 	}
+	k.warnTargetExpression(path, settings)
 	problems := targets.Validate(kind, settings)
 	for _, p := range problems[:min(len(problems), maxTargetProblems)] {
 		k.reportTargetProblem(path, p)
+	}
+}
+
+// warnTargetExpression warns about the first variable of a target that looks like an
+// expression.
+func (k *docChecker) warnTargetExpression(path string, settings any) {
+	target, _ := settings.(map[string]any)
+	env, _ := target["env"].(map[string]any)
+	for _, name := range sortedKeys(env) {
+		if value, _ := env[name].(string); strings.Contains(value, "${{") {
+			k.warnAtValue(Join(path+".env", name), "target-expression", "write the value, or set env under the deployment's with", "a target's settings are not evaluated, so %s gets this text as it is", name)
+			return
+		}
 	}
 }
 

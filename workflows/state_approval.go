@@ -3,6 +3,7 @@ package workflows
 import (
 	"fmt"
 	"iter"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -175,6 +176,7 @@ func (a *Approval) check(k *docChecker, w *Workflow, path string) {
 		k.checkBinding(w, indexPath(at+".binds", i), bound)
 	}
 	k.checkApprovalInputs(at, a)
+	k.warnAutoOnUncheckedScan(w, at, a)
 	k.checkReminders(at, a)
 	forEachChoice(func(inputs map[string]any) {
 		if inputs == nil { // checkQuorum finds the approval of a step by its address
@@ -227,6 +229,24 @@ func (k *docChecker) checkApprovalRequirements(w *Workflow, at string, a *Approv
 	}
 	if len(a.Quorum) == 0 && a.Rule == nil && rules == 0 {
 		k.errorAtKey(at, "asks-nobody", "add a quorum or a rule", "the approval has no requirements")
+	}
+}
+
+var scanCountPattern = regexp.MustCompile(`\b(\w+)\.(?:critical|high|medium|low|total|findings)\b`)
+
+// warnAutoOnUncheckedScan warns if auto relies on the counts of a scan, which are zero
+// when it had no database. Nobody would see the warning that approvers get.
+func (k *docChecker) warnAutoOnUncheckedScan(w *Workflow, at string, a *Approval) {
+	if a.Auto == nil || strings.Contains(a.Auto.Source, "checked") {
+		return
+	}
+	for _, match := range scanCountPattern.FindAllStringSubmatch(a.Auto.Source, -1) {
+		for _, st := range w.Ordered() {
+			if branch := st.Parallel[match[1]]; st.Name == match[1] && st.Task == "scan" || branch != nil && branch.Task == "scan" {
+				k.warnAtValue(at+".auto", "auto-unchecked", "also require the scan's output checked", "auto approves even if the scan had no vulnerability database")
+				return
+			}
+		}
 	}
 }
 

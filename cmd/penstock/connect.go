@@ -185,9 +185,7 @@ func (a *app) printWebhookSettings(set *events.ConnectionSet) {
 // exampleMergeTrigger returns a sample workflow trigger for merges in repository.
 func exampleMergeTrigger(repository string) string {
 	return fmt.Sprintf(`  triggers:
-    - event: dev.cdevents.change.merged.*
-      when: event.data.customData.repository == %q && event.data.customData.branch == "main"
-      inputs: {commit: '${{ event.data.customData.commit }}'}
+    - {on: merge, repository: %q}
 `, repository)
 }
 

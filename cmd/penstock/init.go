@@ -263,6 +263,9 @@ func (a *app) printProjectWarnings(p project) {
 	if p.Sort != "plain" && p.UnusableRemote != "" {
 		a.printNote("note: the remote %s does not use https or ssh, so the workflow builds from %s, which only a local worker can read; set repository in release.yaml to an https or ssh URL", stripControlChars(p.UnusableRemote), p.Repository)
 	}
+	if len(p.OtherProcesses) > 0 {
+		a.printNote("note: the workflow runs only the Procfile's web process, not %s; see docs/run-once.md for migrations", strings.Join(p.OtherProcesses, ", "))
+	}
 	if p.Sort == "node" && !p.Starts && p.Image == "" {
 		a.printNote("note: package.json has no \"start\" script, but deployments run npm start")
 	}

@@ -55,10 +55,12 @@ type project struct {
 	Report  string   // glob pattern of the test reports
 	Runner  string   // Python arguments that run the tests without pytest
 
-	Commits  bool   // the repository has at least one commit
-	Unpushed bool   // the latest commit has not been pushed
-	Starts   bool   // the Node package has a "start" script
-	GitSaid  string // git's error message if it cannot read the repository
+	Commits        bool     // the repository has at least one commit
+	Unpushed       bool     // the latest commit has not been pushed
+	Starts         bool     // the Node package has a "start" script
+	OtherProcesses []string // the Procfile's processes besides web, which the workflow does not run
+
+	GitSaid string // git's error message if it cannot read the repository
 
 	UnusableRemote string // URL of the origin, without credentials, if builds do not support its protocol
 }

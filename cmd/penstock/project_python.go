@@ -10,6 +10,7 @@ import (
 var (
 	mainGuard             = regexp.MustCompile(`(?m)^if\s+__name__\s*==\s*['"]__main__['"]`)
 	pyprojectDependencies = regexp.MustCompile(`(?m)^\s*dependencies\s*=\s*\[`)
+	procfileProcess       = regexp.MustCompile(`(?m)^([\w-]+):`)
 	procfileWebProcess    = regexp.MustCompile(`(?m)^web:[ \t]*(\S.*?)\s*$`)
 	webApplication        = regexp.MustCompile(`(?m)^(\w+)\s*(?::[^=\n]+)?=\s*(?:\w+\.)?(Flask|FastAPI)\(`)
 	flaskFactory          = regexp.MustCompile(`(?ms)^(?:from|import) flask\b.*^def create_app\(`)
@@ -24,6 +25,11 @@ func (p *project) detectPython(in dirReader) bool {
 	about, start := in.pythonStartCommand(requirements)
 	if web := procfileWebProcess.FindStringSubmatch(in.readText("Procfile")); web != nil && (start != "" || requirements != "") {
 		about, start = "a Python program with a Procfile", "sh -c "+shellQuote(web[1])
+		for _, process := range procfileProcess.FindAllStringSubmatch(in.readText("Procfile"), -1) {
+			if process[1] != "web" {
+				p.OtherProcesses = append(p.OtherProcesses, process[1])
+			}
+		}
 	}
 	if start == "" {
 		return false

@@ -2,6 +2,7 @@ package parse
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 
 	"go.yaml.in/yaml/v4"
@@ -27,6 +28,7 @@ func (x *shorthandExpander) expandSteps() bool {
 		x.invalidPaths = append(x.invalidPaths, "spec.initial", "spec.states")
 		return true
 	}
+	x.warnFailureHandlerSteps(steps)
 	for i := 0; i+1 < len(steps.Content); i += 2 {
 		name, next := steps.Content[i], "succeeded"
 		if i+2 < len(steps.Content) {
@@ -97,12 +99,46 @@ func addTransitions(name, step *yaml.Node, next string) {
 	}
 }
 
-// warnUngatedTests warns about a step that runs tests in a branch and ignores their results.
+// warnUngatedTests warns about a step that runs tests in a branch or for each member, and
+// ignores their results.
 func (x *shorthandExpander) warnUngatedTests(name, step *yaml.Node) {
-	isTest := func(branch *yaml.Node) bool { return textOf(valueOf(branch, "task")) == "test" }
-	if !hasAnyKey(step, "gate", "transitions") && slices.ContainsFunc(valuesOf(valueOf(step, "parallel")), isTest) {
-		x.warnAt(name, workflows.Join("spec.states", name.Value), "ungated-tests", fmt.Sprintf("step %q continues even if tests fail", name.Value),
-			"add a gate, such as [{name: tests, require: test.failed == 0}]")
+	isTest := func(body *yaml.Node) bool { return textOf(valueOf(body, "task")) == "test" }
+	warn := func(hint string) {
+		x.warnAt(name, workflows.Join("spec.states", name.Value), "ungated-tests", fmt.Sprintf("step %q continues even if tests fail", name.Value), hint)
+	}
+	if hasAnyKey(step, "transitions") {
+		return
+	}
+	if isTest(valueOf(valueOf(step, "forEach"), "do")) {
+		warn("use parallel with a gate, or add transitions that read the failed output of each member")
+	}
+	branches := valueOf(step, "parallel")
+	if branches == nil || branches.Kind != yaml.MappingNode {
+		return
+	}
+	for branch := range slices.Chunk(branches.Content, 2) {
+		reads := regexp.MustCompile(`\b` + regexp.QuoteMeta(branch[0].Value) + `\b`)
+		isRead := func(condition *yaml.Node) bool { return reads.MatchString(textOf(valueOf(condition, "require"))) }
+		if isTest(branch[1]) && textOf(valueOf(branch[1], "optional")) != "true" && !slices.ContainsFunc(itemsOf(valueOf(step, "gate")), isRead) {
+			warn(fmt.Sprintf("add a gate, such as [{name: tests, require: %s.failed == 0}]", branch[0].Value))
+			return
+		}
+	}
+}
+
+// warnFailureHandlerSteps warns about a later step that handles a failure and then
+// continues as if nothing had failed.
+func (x *shorthandExpander) warnFailureHandlerSteps(steps *yaml.Node) {
+	failedStep := map[string]string{} // by handler
+	for step := range slices.Chunk(steps.Content, 2) {
+		name := step[0]
+		if from := failedStep[name.Value]; from != "" && !hasAnyKey(step[1], "next", "final", "transitions") {
+			x.warnAt(name, workflows.Join("spec.states", name.Value), "failure-succeeds", fmt.Sprintf("if step %q does not succeed, the run continues at %q and can still succeed", from, name.Value),
+				"move it under states with next: failed, or set its next if that is intended")
+		}
+		for _, key := range []string{"onFail", "onReject", "onExpire", "onTimeout", "onInconclusive"} {
+			failedStep[textOf(valueOf(step[1], key))] = name.Value
+		}
 	}
 }
 

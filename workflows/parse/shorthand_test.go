@@ -82,10 +82,10 @@ var expansions = map[string]struct{ short, long string }{
     branch: {type: string, default: '', description: branch that must contain the commit}
   triggers:
     - event: dev.cdevents.change.merged.*
-      when: E.repository == "acme/shop" && E.branch == E.defaultBranch && E.fork == false
+      when: E.?url.orValue("").matches("(?i)^$|^([a-z+]+://)?([^/@]*@)?git\\.acme\\.example[:/]") && E.repository == "acme/shop" && E.branch == E.defaultBranch && E.fork == false
       inputs: {commit: '${{ E.commit }}'}
     - event: dev.cdeventsx.penstock-tag.created.*
-      when: E.repository == "acme/shop" && E.tag.matches("(?s)^(v[^/]*)$") && E.defaultBranch != "" && E.fork == false && (event.source != "mirror")
+      when: E.?url.orValue("").matches("(?i)^$|^([a-z+]+://)?([^/@]*@)?git\\.acme\\.example[:/]") && E.repository == "acme/shop" && E.tag.matches("(?s)^(v[^/]*)$") && E.defaultBranch != "" && E.fork == false && (event.source != "mirror")
       inputs: {commit: '${{ E.commit }}', branch: '${{ E.defaultBranch }}'}
   initial: build
   states:
@@ -278,4 +278,31 @@ func FuzzShorthand(f *testing.F) {
 			t.Errorf("shorthand is left: %+v", w.Spec.WorkflowShorthand)
 		}
 	})
+}
+
+// Each of these workflows can succeed although something is wrong, unless code is "".
+func TestShorthand_ReportsMisleadingSuccess(t *testing.T) {
+	const command, tag = "task: command, with: {run: [x]}", "triggers: [{on: tag}], "
+	for _, c := range []struct{ spec, code string }{
+		{"steps: {t: {forEach: {in: '[\"a\"]', as: v, do: {task: test}}}}", "ungated-tests"},
+		{"steps: {v: {parallel: {unit: {task: test}, scan: {task: scan}}, gate: [{name: g, require: scan.checked}]}}", "ungated-tests"},
+		{"steps: {v: {parallel: {unit: {task: test}, scan: {task: scan}}, gate: [{name: g, require: unit.failed == 0}]}}", ""},
+		{"steps: {smoke: {" + command + ", onFail: alert}, alert: {" + command + "}}", "failure-succeeds"},
+		{"steps: {smoke: {" + command + ", onFail: alert, next: succeeded}, alert: {" + command + ", next: failed}}", ""},
+		{"steps: {scan: {task: scan}, ok: {approval: {quorum: [{role: manager, count: 1}], expires: 1h, auto: scan.high == 0}}}", "auto-unchecked"},
+		{tag + "steps: {v: {parallel: {b: {task: build, optional: true}, l: {" + command + "}}}}", "unverified-branch"},
+		{tag + "steps: {migrate: {" + command + ", environment: plain}, build: {task: build}}", "unverified-branch"},
+		{tag + "steps: {lint: {" + command + "}, build: {task: build}, migrate: {" + command + ", environment: plain}}", ""},
+		{"steps: {build: {task: build}}}\n---\n{apiVersion: penstock/v1, kind: Environment, metadata: {name: e}, spec: {target: {local: {env: {X: '${{ env.name }}'}}}}", "target-expression"},
+	} {
+		_, problems := parseOneFile(t, shopDocument("Workflow", "  {repository: 'https://git.acme.example/acme/shop.git', "+c.spec+"}")+
+			"---\n{apiVersion: penstock/v1, kind: Environment, metadata: {name: plain}, spec: {}}\n"+shorthandDependencies)
+		codes := ""
+		for _, p := range problems {
+			codes += p.Code
+		}
+		if codes != c.code {
+			t.Errorf("%s: want %q, got:\n%s", c.spec, c.code, Text(problems))
+		}
+	}
 }

@@ -149,8 +149,31 @@ func (t *triggerExpander) matchRepository() {
 		if name = providerRepositoryName(textOf(t.repository)); name == "" {
 			t.reject("repository", "missing", "add repository: acme/shop to the trigger, or set spec.repository to a constant URL", "the trigger names no repository")
 		}
+		t.matchHost()
 	}
 	t.conditions = append(t.conditions, eventField+"repository == "+strconv.Quote(name))
+}
+
+// matchHost rejects the events of another provider that has a repository of the same
+// name. Events from connections have the clone URL; those that a CI job publishes may not.
+func (t *triggerExpander) matchHost() {
+	if host, _ := splitRepositoryAddress(textOf(t.repository)); strings.Contains(host, ".") { // an SSH alias says nothing about the host
+		host = strings.TrimPrefix(strings.TrimPrefix(host, "ssh."), "altssh.") // the SSH-over-443 hosts of GitHub and GitLab
+		pattern := strconv.Quote(`(?i)^$|^([a-z+]+://)?([^/@]*@)?` + regexp.QuoteMeta(host) + `[:/]`)
+		t.conditions = append(t.conditions, eventField+`?url.orValue("").matches(`+pattern+")")
+	}
+}
+
+// splitRepositoryAddress returns the host and path of a URL, or no host and the last
+// element of a local path.
+func splitRepositoryAddress(address string) (host, name string) {
+	if u, err := url.Parse(address); err == nil && u.Host != "" {
+		return u.Hostname(), u.Path
+	}
+	if host, rest, ok := strings.Cut(address, ":"); ok && !strings.Contains(host, "/") { // git@host:path
+		return host[strings.LastIndexByte(host, '@')+1:], rest
+	}
+	return "", path.Base(address)
 }
 
 // providerRepositoryName returns the name that events use for the repository at an
@@ -159,12 +182,7 @@ func providerRepositoryName(address string) string {
 	if address == "" || strings.Contains(address, "${{") {
 		return ""
 	}
-	name := path.Base(address)
-	if u, err := url.Parse(address); err == nil && u.Host != "" {
-		name = u.Path
-	} else if host, rest, ok := strings.Cut(address, ":"); ok && !strings.Contains(host, "/") { // git@host:path
-		name = rest
-	}
+	_, name := splitRepositoryAddress(address)
 	return strings.TrimSuffix(strings.Trim(name, "/"), ".git")
 }
 
@@ -260,6 +278,9 @@ func (t *triggerExpander) verifyBranchInBuild() {
 		t.reject("branch", "unverified-branch", "set spec.repository and add a build task that inherits it, or set branch: '**' to accept a tag on any branch",
 			"no build task can verify which branch the tag is on")
 		return
+	case t.unverifiedWork() != "":
+		t.reject("branch", "unverified-branch", "put a required build first, or set branch: '**' to accept a tag on any branch", "%s", t.unverifiedWork())
+		return
 	case len(t.Branch) == 1:
 		branch = t.Branch[0]
 	default:
@@ -270,6 +291,30 @@ func (t *triggerExpander) verifyBranchInBuild() {
 	for _, with := range t.buildInputs {
 		setDefault(with, "branch", textAt(on, "${{ inputs.branch }}"), "on: "+t.On)
 	}
+}
+
+// unverifiedWork returns why a run could use an environment although no build has
+// verified its branch, or "". It reads the states in the order of the file.
+func (t *triggerExpander) unverifiedWork() string {
+	states := valueOf(t.spec, "states")
+	if states == nil || states.Kind != yaml.MappingNode {
+		return ""
+	}
+	for state := range slices.Chunk(states.Content, 2) {
+		bodies := append([]*yaml.Node{state[1], valueOf(valueOf(state[1], "forEach"), "do")}, valuesOf(valueOf(state[1], "parallel"))...)
+		verifies := slices.ContainsFunc(bodies, func(b *yaml.Node) bool {
+			return slices.Contains(t.buildInputs, valueOf(b, "with")) && textOf(valueOf(b, "optional")) != "true"
+		})
+		for _, b := range bodies {
+			if hasAnyKey(b, "environment", "deploy", "release") && !slices.Contains(t.buildInputs, valueOf(b, "with")) {
+				return fmt.Sprintf("state %q uses an environment before a build has verified which branch the tag is on", state[0].Value)
+			}
+		}
+		if verifies && !hasAnyKey(state[1], "minSuccesses") && !slices.Contains([]string{"any", "race"}, textOf(valueOf(state[1], "join"))) {
+			return ""
+		}
+	}
+	return "the run can continue without its build, so nothing verifies which branch the tag is on"
 }
 
 // declareInput adds a string input to the workflow unless it has one of that name.
