@@ -64,13 +64,18 @@ func (d *fakeDeployWorker) completeDeploy(run, artifact string) {
 	}
 }
 
-// awaitHistory waits until newest is the latest deployment, and returns the history
-// and its artifacts, newest first.
+// awaitHistory waits until newest is the latest deployment and its run has released
+// the lock. It returns the history and its artifacts, newest first.
 func (d *fakeDeployWorker) awaitHistory(newest string) (artifacts []string, h events.History) {
 	d.Helper()
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
 		d.asAdmin(events.VerbEnvHistory, events.ReadHistory{Environment: "place"}, &h)
-		if len(h.Deployments) > 0 && h.Deployments[0].Artifact == newest {
+		if len(h.Deployments) == 0 || h.Deployments[0].Artifact != newest {
+			continue
+		}
+		var list events.Environments
+		d.asAdmin(events.VerbEnvironments, struct{}{}, &list)
+		if !slices.ContainsFunc(list.Environments, func(e events.EnvironmentView) bool { return e.Holder == h.Deployments[0].Run }) {
 			break
 		}
 	}
@@ -119,13 +124,6 @@ func TestHistory_IncludesRetryAndStop(t *testing.T) {
 	s.asAdmin(events.VerbGet, events.GetRun{Run: r.ID}, &r)
 	if r.Outcome != events.Succeeded {
 		t.Errorf("it ended %s", r.Outcome)
-	}
-	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); { // the history shows the stop before its run releases the lock
-		var list events.Environments
-		s.asAdmin(events.VerbEnvironments, struct{}{}, &list)
-		if !slices.ContainsFunc(list.Environments, func(e events.EnvironmentView) bool { return e.Name == "place" && e.Holder != "" }) {
-			break
-		}
 	}
 	stop.ID = "s2"
 	if a := s.request(s.admin, events.AdminSubject("admin", events.VerbEnvStop), stop); a.Code != events.CodeConflict || !strings.Contains(a.Reason, "nothing is deployed in place") {
