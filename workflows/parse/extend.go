@@ -83,7 +83,8 @@ func (c *templateChains) sourcesOf(w *workflows.Workflow) []*source {
 	for i, name := range slices.Backward(names) {
 		key, base := chainKey{name, len(names) - i}, merged
 		if c.merged[key] == nil {
-			c.merged[key] = sync.OnceValue(func() mergedSpec { return base().extendedBy(*c.texts[name]) })
+			text := *c.texts[name] // copied now, because the merge may run while the template itself is being decoded
+			c.merged[key] = sync.OnceValue(func() mergedSpec { return base().extendedBy(text) })
 		}
 		merged = c.merged[key]
 		src := *c.texts[name] // copied, because a source is not safe for concurrent use
