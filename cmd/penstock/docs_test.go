@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"flag"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -165,14 +166,28 @@ func checkCommandLine(root *cobra.Command, line string) string {
 	return ""
 }
 
-func TestDocumentation_CommandLinesExist(t *testing.T) {
-	pages, err := filepath.Glob("../../docs/*.md")
+// manualIndex is the page that must link to every other page of the manual.
+const manualIndex = "../../docs/README.md"
+
+// manualPages returns the paths of all pages in docs/ and its subdirectories.
+func manualPages(t *testing.T) (paths []string) {
+	t.Helper()
+	err := filepath.WalkDir("../../docs", func(path string, _ fs.DirEntry, err error) error {
+		if filepath.Ext(path) == ".md" {
+			paths = append(paths, path)
+		}
+		return err
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+	return paths
+}
+
+func TestDocumentation_CommandLinesExist(t *testing.T) {
 	root := newApp(nil, nil, nil).rootCommand()
 	root.InitDefaultCompletionCmd()
-	for _, name := range append(pages, "../../README.md") {
+	for _, name := range append(manualPages(t), "../../README.md") {
 		page, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -196,11 +211,7 @@ var (
 )
 
 func TestDocumentation_LinksResolve(t *testing.T) {
-	names, err := filepath.Glob("../../docs/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	names = append(names, "../../README.md", "../../CHANGELOG.md", "../../SECURITY.md")
+	names := append(manualPages(t), "../../README.md", "../../CHANGELOG.md", "../../SECURITY.md")
 	texts, anchors := map[string]string{}, map[string]bool{}
 	for _, name := range names {
 		p, err := os.ReadFile(name)
@@ -222,11 +233,11 @@ func TestDocumentation_LinksResolve(t *testing.T) {
 				to = filepath.Join(filepath.Dir(name), m[1])
 			}
 			if _, err := os.Stat(to); err != nil || m[2] != "" && !anchors[to+"#"+m[2]] {
-				t.Errorf("%s: %s leads nowhere", name, m[0])
+				t.Errorf("%s: broken link %s", name, m[0])
 			}
 		}
-		if page, ok := strings.CutPrefix(name, "../../docs/"); ok && !strings.Contains(texts["../../README.md"], "(docs/"+page+")") {
-			t.Errorf("the README does not lead to %s", name)
+		if page, ok := strings.CutPrefix(name, "../../docs/"); ok && name != manualIndex && !strings.Contains(texts[manualIndex], "]("+page+")") {
+			t.Errorf("docs/README.md does not link to %s", page)
 		}
 	}
 }

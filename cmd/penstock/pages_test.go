@@ -21,12 +21,8 @@ var notCommands = []string{"task group"} // the prefix of a signed task
 // and checks that the help lists each flag used.
 func TestPagesShowCommandsThatExist(t *testing.T) {
 	pages := []string{"README.md"}
-	docs, err := filepath.Glob(filepath.Join("..", "..", "docs", "*.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, d := range docs {
-		pages = append(pages, "docs/"+filepath.Base(d))
+	for _, path := range manualPages(t) {
+		pages = append(pages, strings.TrimPrefix(path, "../../"))
 	}
 	pages = append(pages, "docker-compose.yml", "deployments/nats.conf", "deployments/prometheus-rules.yml", "deployments/compose/workflows/change.yaml")
 	commands := 0
