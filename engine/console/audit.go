@@ -85,7 +85,7 @@ func auditLogPage(v *userRequest) page {
 		b.Denied, v.pageErr = v.pageErr.Error(), nil
 	}
 	b.Reviews = queryRequired[events.Reviews](v, events.VerbReviews, events.ListReviews{}).Reviews
-	return page{Name: "audit", Title: "Audit", Command: "penstock audit log", Body: b}
+	return page{Name: "audit", Title: "Audit", Tab: "/audit", Command: "penstock audit log", Body: b}
 }
 
 // loadEntries loads the newest maxAuditEntries entries that match q.
@@ -221,7 +221,7 @@ type definitionLogBody struct {
 func definitionLogPage(v *userRequest) page {
 	b := loadDefinitionChanges(v)
 	slices.Reverse(b.Changes)
-	return page{Name: "audit_definitions", Title: "Definition changes", Command: "penstock audit definitions", Body: b}
+	return page{Name: "audit_definitions", Title: "Definition changes", Tab: "/audit", Command: "penstock audit definitions", Body: b}
 }
 
 // loadDefinitionChanges loads all definition changes that match the URL's filters,

@@ -44,7 +44,7 @@ func definitionsPage(v *userRequest) page {
 			b.Kinds = append(b.Kinds, k)
 		}
 	}
-	return page{Name: "definitions", Title: "Definitions", Tab: "/workflows", Command: "penstock definitions", Body: b}
+	return page{Name: "definitions", Title: "Definitions", Tab: "/definitions", Command: "penstock definitions", Body: b}
 }
 
 // definitionBody is the data for the page that shows the source of a current or past
@@ -67,7 +67,7 @@ func definitionPage(v *userRequest) page {
 	if q.Digest != "" {
 		command += "@" + shortID(d.Digest)
 	}
-	return page{Name: "definition", Title: of, Tab: "/workflows", Command: command, Body: definitionBody{d, sourceLines(&doc)}}
+	return page{Name: "definition", Title: of, Tab: "/definitions", Command: command, Body: definitionBody{d, sourceLines(&doc)}}
 }
 
 // serverBody is the data for the server status page, which lists engines and
@@ -98,7 +98,7 @@ func serverPage(v *userRequest) page {
 		p := &b.Pools[len(b.Pools)-1]
 		p.Workers, p.Busy, p.Slots = append(p.Workers, w), p.Busy+w.Busy, p.Slots+w.Slots
 	}
-	return page{Name: "server", Title: "Server", Command: "penstock status", Body: b}
+	return page{Name: "server", Title: "Server", Tab: "/server", Command: "penstock status", Body: b}
 }
 
 // Trusted reports whether a worker trusts the keys that the engines sign tasks with.

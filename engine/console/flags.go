@@ -28,7 +28,7 @@ func flagsPage(v *userRequest) page {
 	q, name := v.URL.Query(), v.PathValue("name")
 	b := flagsBody{Single: name != "", Text: strings.TrimSpace(q.Get("text")), Environment: strings.TrimSpace(q.Get("environment")), Query: flagsQuery(q)}
 	req := events.ListFlags{Flag: cmp.Or(name, containsPattern(b.Text)), Environment: containsPattern(b.Environment), Used: b.Environment == "", Limit: flagsPerPage}
-	p := page{Name: "flags", Title: "Feature flags", Tab: "/environments", Command: "penstock flags"}
+	p := page{Name: "flags", Title: "Feature flags", Tab: "/flags", Command: "penstock flags"}
 	if b.Single {
 		p.Title, p.Command = name, "penstock flags --flag "+name
 	} else {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/klauspost/compress/gzhttp"
 
+	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
@@ -32,7 +33,8 @@ type page struct {
 	Address string // URL that reloads this page, if it differs from the request URL
 	Body    any
 
-	Waits     int // number of runs waiting for the user's decision
+	Waits     int  // number of runs waiting for the user's decision
+	NoRole    bool // the user may read nothing, so the navigation is hidden
 	status    int
 	requestID string
 	// After a failed form submission, Refused is the error message, At names the form,
@@ -62,6 +64,7 @@ func (c *console) page(pattern string, build pageBuilder) {
 		p, err := v.buildPage(build)
 		if err != nil {
 			p = v.errorPageWithSuggestion(err)
+			p.NoRole = p.status == http.StatusForbidden && v.hasNoRole()
 		}
 		c.writePage(w, v.user.Name, p)
 	}))
@@ -83,6 +86,13 @@ func (v *userRequest) buildPage(build pageBuilder) (page, error) {
 		p.Waits = v.countPendingRuns()
 	}
 	return p, v.pageErr
+}
+
+// hasNoRole reports whether the user has no permission at all. Any permission is enough
+// for the pages in the navigation, which then show only what the user may read.
+func (v *userRequest) hasNoRole() bool {
+	_, err := v.callService(events.VerbList, events.ListRuns{Limit: 1})
+	return httpStatusOf(err) == http.StatusForbidden
 }
 
 // handleForm registers a form handler. If do succeeds, the browser is redirected to

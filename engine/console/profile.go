@@ -23,5 +23,5 @@ func profilePage(v *userRequest) page {
 	me := queryRequired[events.Me](v, events.VerbMe, struct{}{})
 	me.Roles = slices.DeleteFunc(me.Roles, func(role string) bool { return role == workflows.AdministratorR })
 	b := profileBody{Me: me, Admin: v.user.Kind == bus.KindAdmin, HasProvider: v.console.provider != nil, GroupsWarning: toSentence(render.GroupsProblem(me.GroupsProblem))}
-	return page{Name: "me", Title: v.user.Name, Command: "penstock access " + v.user.Name, Body: b}
+	return page{Name: "me", Title: v.user.Name, NoRole: v.hasNoRole(), Command: "penstock access " + v.user.Name, Body: b}
 }
