@@ -150,7 +150,7 @@ func (j *consoleJob) assertFitsScreen() {
 	j.t.Helper()
 	j.waitFor("document.readyState === 'complete'")
 	if width := evaluate[int64](j, "document.documentElement.scrollWidth"); width > j.layout.width {
-		j.t.Errorf("%s is %d pixels wide on a screen of %d", evaluate[string](j, "location.pathname"), width, j.layout.width)
+		j.t.Fatalf("%s is %d pixels wide on a screen of %d", evaluate[string](j, "location.pathname"), width, j.layout.width)
 	}
 }
 
