@@ -77,11 +77,12 @@ const (
 // installation is an engine with many services, and an administrator's connection to it.
 type installation struct {
 	*Engine
-	admin     *bus.Conn
-	console   *http.Client // signed in as the administrator
-	url       string
-	services  int
-	extraRuns map[int]int // runs after the first runsPerService, by service
+	admin      *bus.Conn
+	console    *http.Client // signed in as the administrator
+	url        string
+	services   int
+	promoteAll bool        // new runs continue to production
+	extraRuns  map[int]int // runs after the first runsPerService, by service
 }
 
 func serviceName(n int) string { return fmt.Sprint("service", n) }
@@ -90,23 +91,24 @@ func fakeCommitHash(service, n int) string {
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, service, n)))[:40]
 }
 
-// newInstallation starts an engine and completes runsPerService runs of each service.
-func (o Options) newInstallation(ctx context.Context, dir string, services int) (*installation, error) {
-	definitions := filepath.Join(dir, "definitions")
-	err := os.MkdirAll(definitions, 0o700)
+// writeServices writes one file of definitions for each service into dir.
+func writeServices(dir string, services int, template string) error {
+	err := os.MkdirAll(dir, 0o700)
 	for n := 0; n < services && err == nil; n++ {
 		name := serviceName(n)
-		err = os.WriteFile(filepath.Join(definitions, name+".yaml"), []byte(strings.ReplaceAll(serviceDefinitions+flagDefinition, "NAME", name)), 0o600)
+		err = os.WriteFile(filepath.Join(dir, name+".yaml"), []byte(strings.ReplaceAll(template+flagDefinition, "NAME", name)), 0o600)
 	}
-	if err != nil {
-		return nil, err
-	}
-	e, err := o.start(ctx, Setup{Dir: filepath.Join(dir, "data"), Sync: broker.SyncLazy, HTTP: true, Workflows: definitions, Log: o.Log})
+	return err
+}
+
+// openInstallation starts an engine and connects to it as a new administrator.
+func (o Options) openInstallation(ctx context.Context, data, definitions string, services int) (*installation, error) {
+	e, err := o.start(ctx, Setup{Dir: data, Sync: broker.SyncLazy, HTTP: true, Workflows: definitions, Log: o.Log})
 	if err != nil {
 		return nil, err
 	}
 	in := &installation{Engine: e, url: e.Info().HTTP, services: services, extraRuns: map[int]int{}}
-	credential, err := e.Broker.AddPrincipal(bus.KindAdmin, "bench", "")
+	credential, err := e.Broker.AddPrincipal(bus.KindAdmin, fmt.Sprint("bench", len(e.Broker.ListPrincipals())), "")
 	if err == nil {
 		err = in.signIn(credential.Token)
 	}
@@ -115,6 +117,19 @@ func (o Options) newInstallation(ctx context.Context, dir string, services int) 
 	}
 	if err != nil {
 		return nil, errors.Join(err, e.Stop())
+	}
+	return in, nil
+}
+
+// newInstallation starts an engine and completes runsPerService runs of each service.
+func (o Options) newInstallation(ctx context.Context, dir string, services int) (*installation, error) {
+	definitions := filepath.Join(dir, "definitions")
+	if err := writeServices(definitions, services, serviceDefinitions); err != nil {
+		return nil, err
+	}
+	in, err := o.openInstallation(ctx, filepath.Join(dir, "data"), definitions, services)
+	if err != nil {
+		return nil, err
 	}
 	errs := make([]error, fillConcurrency)
 	var work sync.WaitGroup
@@ -148,20 +163,26 @@ func (in *installation) signIn(token string) error {
 	return res.Body.Close()
 }
 
-// loadPage loads a console page, which must contain want.
-func (in *installation) loadPage(ctx context.Context, path, want string) error {
+// getPage returns the status and the uncompressed content of a console page.
+func (in *installation) getPage(ctx context.Context, path string) (status int, page string, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, in.url+path, nil)
 	if err != nil {
-		return err
+		return 0, "", err
 	}
 	res, err := in.console.Do(req)
 	if err != nil {
-		return err
+		return 0, "", err
 	}
 	defer res.Body.Close()
-	page, err := io.ReadAll(res.Body)
-	if err == nil && (res.StatusCode != http.StatusOK || !strings.Contains(string(page), want)) {
-		return fmt.Errorf("page %s has status %d and must contain %q", path, res.StatusCode, want)
+	body, err := io.ReadAll(res.Body)
+	return res.StatusCode, string(body), err
+}
+
+// loadPage loads a console page, which must contain want.
+func (in *installation) loadPage(ctx context.Context, path, want string) error {
+	status, page, err := in.getPage(ctx, path)
+	if err == nil && (status != http.StatusOK || !strings.Contains(page, want)) {
+		return fmt.Errorf("page %s has status %d and must contain %q", path, status, want)
 	}
 	return err
 }
@@ -185,7 +206,7 @@ func (in *installation) close() error {
 // runRelease completes the run for the nth commit of a service.
 func (in *installation) runRelease(ctx context.Context, service, n int) error {
 	id, commit := record.Derive("bench", "release", service, n), fakeCommitHash(service, n)
-	start := &record.Start{Run: id, Workflow: serviceName(service), Inputs: record.Values{"commit": commit, "promote": n < runsPerService-unpromotedRuns}}
+	start := &record.Start{Run: id, Workflow: serviceName(service), Inputs: record.Values{"commit": commit, "promote": n < runsPerService-unpromotedRuns || in.promoteAll}}
 	if a := in.Partition.Do(ctx, record.Run, id, record.Input{ID: id, Kind: record.InStart, By: "bench", Admin: true, Start: start}); a.Status != events.StatusApplied {
 		return fmt.Errorf("cannot start run: %s %s %s", a.Status, a.Code, a.Reason)
 	}
@@ -203,8 +224,8 @@ func (in *installation) runRelease(ctx context.Context, service, n int) error {
 		Facts:   map[string]any{"commit": commit, "branch": "main", events.FactAncestry: ancestry}}})
 }
 
-// completeRun simulates workers until the run succeeds. results is keyed by task
-// kind.
+// completeRun simulates workers until the run succeeds or waits for an approval.
+// results is keyed by task kind.
 func (in *installation) completeRun(ctx context.Context, id string, results map[string]events.Result) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -214,7 +235,7 @@ func (in *installation) completeRun(ctx context.Context, id string, results map[
 		switch {
 		case err != nil || s == nil:
 			return errors.Join(fmt.Errorf("cannot read run %s", id), err)
-		case s.Done() && s.Outcome == events.Succeeded:
+		case s.Done() && s.Outcome == events.Succeeded, s.Open != nil:
 			return nil
 		case s.Done():
 			return fmt.Errorf("run %s ended with outcome %s", id, s.Outcome)
