@@ -17,8 +17,6 @@ import (
 	"github.com/penstock-cd/penstock/workflows"
 )
 
-const languagePage = "../../docs/language.md"
-
 func readPage(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -28,82 +26,10 @@ func readPage(t *testing.T, path string) string {
 	return string(text)
 }
 
-var yamlBlock = regexp.MustCompile("(?ms)^ *```yaml ?([^\n]*)\n(.*?)^ *```$")
-
-// yamlExamples returns the YAML blocks of a page whose fence is marked with word.
-func yamlExamples(t *testing.T, path, word string) (found []string) {
-	t.Helper()
-	for _, m := range yamlBlock.FindAllStringSubmatch(readPage(t, path), -1) {
-		if m[1] == word {
-			found = append(found, m[2])
-		}
-	}
-	return found
-}
-
-// readmeDependencies are the documents that the README's workflow refers to but does
-// not show.
-const readmeDependencies = `
----
-apiVersion: penstock/v1
-kind: Environment
-metadata: {name: production}
----
-apiVersion: penstock/v1
-kind: Roles
-metadata: {name: people}
-spec: {roles: {release-manager: {users: [marta, li, jonas]}}}
-`
-
-func TestDocumentation_DefinitionsAreValid(t *testing.T) {
-	for path, more := range map[string]string{languagePage: "", "../../docs/events.md": "", "../../docs/forges.md": "", "../../docs/permissions.md": "", "../../docs/workers.md": "", "../../docs/tools.md": "", "../../docs/gitops.md": "", "../../docs/kubernetes.md": "", "../../docs/helm.md": "", "../../README.md": readmeDependencies} {
-		found := yamlExamples(t, path, "")
-		if len(found) == 0 {
-			t.Errorf("%s has no example", path)
-		}
-		for i, text := range found {
-			_, problems := Files([]File{{Name: fmt.Sprintf("%s, example %d", path, i+1), Content: []byte(text + more)}})
-			if len(problems) > 0 {
-				t.Errorf("%s:\n%s", path, Text(problems))
-			}
-		}
-	}
-}
-
-// stateWrapper is a workflow that wraps examples that show only states. It is
-// checked together with the page's complete example.
-const stateWrapper = `apiVersion: penstock/v1
-kind: Workflow
-metadata: {name: frame}
-spec:
-  inputs: {plan: {type: string}}
-  initial: build
-  states:
-    build: {task: build, with: {repository: r, commit: c}, next: FIRST, onFail: stopped}
-    done: {final: succeeded}
-    stopped: {final: failed}
-`
-
-func TestLanguagePage_StatesAreValid(t *testing.T) {
-	whole, flag := yamlExamples(t, languagePage, "")[0], yamlExamples(t, "../../docs/flags.md", "")[0]
-	found := yamlExamples(t, languagePage, "state")
-	if len(found) == 0 {
-		t.Fatal("there are none")
-	}
-	for i, text := range found {
-		first, _, _ := strings.Cut(text, ":")
-		content := strings.Replace(stateWrapper, "FIRST", first, 1) + "    " + strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n    ") + "\n"
-		_, problems := Files([]File{{Name: "page", Content: []byte(whole)}, {Name: "flag", Content: []byte(flag)}, {Name: fmt.Sprintf("state %d", i+1), Content: []byte(content)}})
-		if len(problems) > 0 {
-			t.Errorf("%s", Text(problems))
-		}
-	}
-}
-
 func TestPages_CoverEveryKey(t *testing.T) {
 	text := ""
-	for _, page := range []string{"language", "permissions", "testing", "workers", "flags"} {
-		text += readPage(t, "../../docs/"+page+".md")
+	for _, page := range mustGlob(t, "docs/*.md") {
+		text += readPage(t, page)
 	}
 	seen := map[reflect.Type]bool{}
 	var visit func(reflect.Type)

@@ -104,12 +104,12 @@ func validFiles(t *testing.T) map[string]string {
 			}
 		}
 	}
-	page, err := os.ReadFile(filepath.Join(repoRoot, "docs/language.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i, m := range regexp.MustCompile("(?ms)^```yaml\n(.*?)^```$").FindAllSubmatch(page, -1) {
-		out[fmt.Sprintf("docs/language.md, example %d", i+1)] = string(m[1])
+	for _, page := range manualPages(t) {
+		for _, e := range yamlExamples(t, page) {
+			if e.isDefinition() {
+				out[e.name] = e.text
+			}
+		}
 	}
 	return out
 }

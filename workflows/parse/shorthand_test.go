@@ -215,7 +215,7 @@ func TestShorthand_RejectsAliasBomb(t *testing.T) {
 }
 
 func TestReadme_WorkflowIsShort(t *testing.T) {
-	if n := strings.Count(yamlExamples(t, "../../README.md", "")[0], "\n"); n > 25 {
+	if n := strings.Count(yamlExamples(t, "../../README.md")[0].text, "\n"); n > 25 {
 		t.Errorf("it has %d lines", n)
 	}
 }
