@@ -102,7 +102,7 @@ type Options struct {
 	// branches of Git repositories (git+https://host/repository#branch:path).
 	Workflows []string
 	// Owned gives a new installation an owner from the start, so that users can read and
-	// apply only what Roles allow; see docs/permissions.md. penstock server sets it.
+	// apply only what Roles allow; see docs/permissions-reference.md. penstock server sets it.
 	Owned bool
 	// WorkflowsPoll is how often Git repositories are polled. The default is 1m.
 	WorkflowsPoll time.Duration

@@ -373,7 +373,7 @@ func (m *versionModel) checkHistory() {
 	}
 }
 
-// countDORA computes the DORA counts of a deployment history, as docs/measures.md
+// countDORA computes the DORA counts of a deployment history, as docs/dora.md
 // defines them.
 func countDORA(history []events.DeploymentView) (deployments, failed, rework int) {
 	var served []events.DeploymentView

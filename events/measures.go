@@ -23,7 +23,7 @@ type ReadMeasures struct {
 	Zone string `json:"zone,omitempty" validate:"max=100"` // time zone in which days and weeks start
 }
 
-// Measures holds the DORA metrics of a period. docs/measures.md defines each of
+// Measures holds the DORA metrics of a period. docs/dora.md defines each of
 // them.
 type Measures struct {
 	From         time.Time `json:"from"`         // start of the period, no earlier than the first run

@@ -20,7 +20,7 @@
 //
 // Randomized tests log their seed. Set $PENSTOCK_SEED and $PENSTOCK_ROUNDS to
 // reproduce a run. reliability_test.go lists the tests that cover each guarantee in
-// docs/reliability.md.
+// docs/internals/reliability.md.
 //
 // Slow and destructive tests run only if $PENSTOCK_LONG is set, as it is in .ci/run.
 //

@@ -10,7 +10,7 @@ import (
 )
 
 // testsByGuarantee lists, by package, the tests that cover each guarantee in
-// docs/reliability.md.
+// docs/internals/reliability.md.
 var testsByGuarantee = map[string]map[string]string{
 	"I1": {
 		"integration": "TestKilledAtRandomMoments TestServerKilledAtEveryStep",
@@ -132,9 +132,9 @@ var (
 	testFuncPattern  = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
 )
 
-// The test compares testsByGuarantee with docs/reliability.md and with the code.
+// The test compares testsByGuarantee with docs/internals/reliability.md and with the code.
 func TestGuarantees_AreCoveredByExistingTests(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join(repoRoot(t), "docs", "reliability.md"))
+	page, err := os.ReadFile(filepath.Join(repoRoot(t), "docs", "internals", "reliability.md"))
 	requireNoError(t, err)
 	onPage := guaranteePattern.FindAllStringSubmatch(string(page), -1)
 	if len(onPage) != len(testsByGuarantee) {

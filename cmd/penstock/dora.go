@@ -26,7 +26,7 @@ second table shows where changes spent their time: waiting for people, in queues
 
 --by week shows weekly metrics for one environment, or for all of production. A
 period in days starts at midnight UTC, and weeks start on Monday in --zone.
-docs/measures.md explains how each metric is calculated.`,
+docs/dora.md explains how each metric is calculated.`,
 		Example: `  penstock dora
   penstock dora --environment production --since 12w --by week
   penstock dora --service checkout --since 2026-10-01 --until 2026-12-31 -o csv > checkout.csv`,

@@ -2,7 +2,7 @@ package main
 
 import "slices"
 
-// This file reimplements the Roles rules from docs/permissions.md independently of
+// This file reimplements the Roles rules from docs/permissions-reference.md independently of
 // package workflows, so that TestPermissions_MatchSpecification catches any
 // difference between the documentation and the server.
 

@@ -185,7 +185,7 @@ func TestHTTPPage_ListsRoutesAndFields(t *testing.T) {
 		}
 		return cmp.Or(-cmp.Compare(strings.Count(a[0], "/v1/"), strings.Count(b[0], "/v1/")), cmp.Compare(of(a), of(b)))
 	})
-	pages.Holds(t, "docs/http.md", "requests", pages.Table([]string{"request", "does", "takes"}, rows...), *update)
+	pages.Holds(t, "docs/http.md", "requests", pages.Table([]string{"Request", "Description", "Parameters"}, rows...), *update)
 }
 
 func TestHTTPPage_ListsErrorCodes(t *testing.T) {
@@ -194,7 +194,7 @@ func TestHTTPPage_ListsErrorCodes(t *testing.T) {
 		rows = append(rows, []string{strconv.Itoa(p.status), "`" + code + "`", p.description})
 	}
 	slices.SortFunc(rows, slices.Compare)
-	pages.Holds(t, "docs/http.md", "problems", pages.Table([]string{"status", "code", "means"}, rows...), *update)
+	pages.Holds(t, "docs/http.md", "problems", pages.Table([]string{"Status", "Code", "Meaning"}, rows...), *update)
 }
 
 // The engine's service must implement Service.

@@ -356,7 +356,7 @@ func TestOlderRecordsStayWhenTheLastOneIsLost(t *testing.T) {
 }
 
 // No record is removed from LOG unless it is in the audit log, regardless of audit
-// write failures and sweep timing. This is invariant I16 in docs/reliability.md.
+// write failures and sweep timing. This is invariant I16 in docs/internals/reliability.md.
 func TestUnauditedRecordsAreNeverRemoved(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(3) {

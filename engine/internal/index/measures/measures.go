@@ -2,7 +2,7 @@
 //
 // Read reduces the records of a run to a Run, and Count computes metrics from any
 // number of Runs. Neither uses a clock or a store, so every rule can be tested
-// with a synthetic history. The rules are in docs/measures.md.
+// with a synthetic history. The rules are in docs/dora.md.
 package measures
 
 import (
