@@ -288,13 +288,12 @@ spec: {runs: once, outputs: {n: int}}
 	m := memory.New()
 	f := startOwnerWith(t, partition.Options{Journal: m.Open(), Catalogs: staticCatalogs{compile(t, slow)}, Instance: "e",
 		Beat: 500 * time.Millisecond, BeatOut: time.Second})
-	f.startRun(t, "r1", "slow")
-	task := f.waitForTask(t, "r1", 1)
-	var full atomic.Bool
+	var full, started atomic.Bool
 	full.Store(true)
 	hit := make(chan struct{}, 100)
-	m.Inject(func(string, []byte) memory.Fault {
-		if full.Load() {
+	m.Inject(func(subject string, _ []byte) memory.Fault {
+		// Only the run's first record is stored while the store is full.
+		if subject == events.LogSubject(record.Run, "r1") && started.Swap(true) && full.Load() {
 			select {
 			case hit <- struct{}{}:
 			default:
@@ -303,6 +302,8 @@ spec: {runs: once, outputs: {n: int}}
 		}
 		return memory.None
 	})
+	f.startRun(t, "r1", "slow")
+	task := f.waitForTask(t, "r1", 1)
 	<-hit // wait until the start timeout has fired and its record has failed to be stored
 	full.Store(false)
 	f.startAttempt(t, task, "A")

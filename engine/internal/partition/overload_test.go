@@ -12,8 +12,8 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
+// This test is not parallel, because its callers would delay the timers of other tests.
 func TestCommandBurstAfterTakeoverIsServed(t *testing.T) {
-	t.Parallel()
 	g := newEngineGroup(t, memory.New())
 	a, b := g.addEngine("a"), g.addEngine("b")
 	a.mustTake(t, allPartitions()...)
@@ -30,7 +30,7 @@ func TestCommandBurstAfterTakeoverIsServed(t *testing.T) {
 			id := fmt.Sprintf("storm%d", i%(callers/2)) // each run is requested twice
 			if x := g.sendUntilFinal(record.Run, id, startInput(id)); x.Status == events.StatusApplied {
 				first.Add(1)
-			} else if x.Status != events.StatusAlready {
+			} else if x.Status != events.StatusAlready && !t.Failed() {
 				t.Errorf("%s: %+v", id, x)
 			}
 		})

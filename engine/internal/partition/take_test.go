@@ -97,14 +97,21 @@ func (g *engineGroup) sendOnce(ctx context.Context, agg, id string, in record.In
 	return a
 }
 
-// sendUntilFinal retries a command until an engine has handled it.
+// stopped reports whether callers should give up. After a failure, a partition may
+// have no owner, and retries would never end.
+func (g *engineGroup) stopped() bool { return g.t.Failed() || g.t.Context().Err() != nil }
+
+// sendUntilFinal retries a command until an engine has handled it. It backs off to
+// the delay that the engine asks for, because thousands of callers that retry every
+// millisecond starve the takeover that they wait for.
 func (g *engineGroup) sendUntilFinal(agg, id string, in record.Input) events.Answer {
-	for {
+	for delay := time.Millisecond; ; {
 		a := g.sendOnce(g.t.Context(), agg, id, in)
-		if a.Final() || g.t.Context().Err() != nil {
+		if a.Final() || g.stopped() {
 			return a
 		}
-		time.Sleep(time.Millisecond)
+		time.Sleep(delay)
+		delay = max(time.Millisecond, min(4*delay, time.Duration(a.RetryAfter)*time.Millisecond))
 	}
 }
 
@@ -123,7 +130,7 @@ func (g *engineGroup) completeJobRun(id string) {
 
 // firstTaskID returns the ID of the first task of a run.
 func (g *engineGroup) firstTaskID(id string) string {
-	for g.t.Context().Err() == nil {
+	for !g.stopped() {
 		for _, n := range g.nodes {
 			state, _, err := n.State(g.t.Context(), record.Run, id)
 			if s, ok := state.(*run.State); err == nil && ok && s != nil {
@@ -143,7 +150,7 @@ func (g *engineGroup) generateLoad(lanes int) (wait func() []string) {
 	var wg sync.WaitGroup
 	for lane := range lanes {
 		wg.Go(func() {
-			for i := 0; ; i++ {
+			for i := 0; !g.stopped(); i++ {
 				select {
 				case <-stop:
 					return
@@ -157,6 +164,7 @@ func (g *engineGroup) generateLoad(lanes int) (wait func() []string) {
 			}
 		})
 	}
+	g.t.Cleanup(wg.Wait)
 	return func() []string {
 		close(stop)
 		wg.Wait()
@@ -235,7 +243,7 @@ func TestForcedTakeoverLosesAndDuplicatesNothing(t *testing.T) {
 		// An engine that was taken over notices on its next command, and drops the remaining
 		// partitions before taking them back.
 		target := to.Applied() + 100
-		for to.Applied() < target && t.Context().Err() == nil {
+		for to.Applied() < target && !g.stopped() {
 			time.Sleep(time.Millisecond)
 		}
 		from.VerifyOwnership()
