@@ -27,10 +27,10 @@ spec:
 ---
 `
 
-// findDocsExample returns the YAML block in docs/language.md that contains text.
+// findDocsExample returns the YAML block in docs/environments.md that contains text.
 func findDocsExample(t *testing.T, text string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/language.md")
+	page, err := os.ReadFile("../../docs/environments.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,11 +39,11 @@ func findDocsExample(t *testing.T, text string) string {
 			return m[1]
 		}
 	}
-	t.Fatalf("docs/language.md has no example with %q", text)
+	t.Fatalf("docs/environments.md has no example with %q", text)
 	return ""
 }
 
-func TestLanguagePageExample_AllowsOnlyMainAndReleaseTags(t *testing.T) {
+func TestEnvironmentsPageExample_AllowsOnlyMainAndReleaseTags(t *testing.T) {
 	for facts, expect := range map[string]string{
 		"facts: {branch: main}":               "outcome: succeeded",
 		"facts: {branch: support, tag: v1.2}": "outcome: succeeded",

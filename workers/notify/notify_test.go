@@ -246,7 +246,7 @@ func TestNotify_LeavesLongRetryAfterToEngine(t *testing.T) {
 }
 
 // Slack and Mattermost read the "text" field and interpret markup in it.
-// docs/language.md documents the URL.
+// docs/notifications.md documents the URL.
 func TestChatWebhook_EscapesUntrustedMarkup(t *testing.T) {
 	h := newFakeWebhook(t, 200)
 	for _, c := range []struct{ path, title, text, want string }{

@@ -75,11 +75,11 @@ func TestTasksPage_ListsBuiltinKinds(t *testing.T) {
 		for _, input := range inputs {
 			is := workflows.ShippedInput(name, input)
 			if !strings.HasSuffix(is, ".") {
-				t.Errorf("nothing says what the input %s of %s is for: %q", input, name, is)
+				t.Errorf("the input %s of %s has no description: %q", input, name, is)
 			}
 			rows = append(rows, []string{"`" + input + ": " + spec.Inputs[input] + "`", strings.ReplaceAll(is, "*", `\*`)})
 		}
-		fmt.Fprintf(&text, "## %s\n\n`runs: %s`. Outputs: %s.\n\n%s\n", name, spec.Runs, formatDeclarations(spec.Outputs), pages.Table([]string{"input", "meaning"}, rows...))
+		fmt.Fprintf(&text, "## %s\n\n`runs: %s`. Outputs: %s.\n\n%s\n", name, spec.Runs, formatDeclarations(spec.Outputs), pages.Table([]string{"Input", "Description"}, rows...))
 	}
 	pages.Holds(t, "docs/tasks.md", "kinds", text.String(), *update)
 }
@@ -94,7 +94,7 @@ func formatDeclarations(declared map[string]string) string {
 
 func TestExpressionsPage_ExampleResults(t *testing.T) {
 	_, text, _ := strings.Cut(readPage(t, "../../docs/expressions.md"), "In the examples, ")
-	names, table, _ := strings.Cut(text, "| example | result |\n| --- | --- |\n")
+	names, table, _ := strings.Cut(text, "| Example | Result |\n| --- | --- |\n")
 	values := regexp.MustCompile("`([^`]+)` is `([^`]+)`").FindAllStringSubmatch(names, -1)
 	table, _, _ = strings.Cut(table, "\n\n")
 	c, event := loadValidSet(t).Catalog(), map[string]any{}
@@ -183,7 +183,7 @@ var allScopeNames = []string{"inputs", "run", "event", "env", "outcome", "error"
 	"attestations", "value", "samples", "baseline", "elapsed", "labels", "entered()", "approved()", "outcome()", "context", "deployed()"}
 
 func TestScopes_MatchDocumentedTable(t *testing.T) {
-	_, table, _ := strings.Cut(readPage(t, "../../docs/expressions.md"), "| position | names |\n")
+	_, table, _ := strings.Cut(readPage(t, "../../docs/expressions.md"), "| Position | Names |\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 	rows := strings.Split(table, "\n")[1:]
 	if len(rows) != len(documentsByPosition) {

@@ -8,15 +8,14 @@ import (
 )
 
 func TestThePageDocumentsEverySetting(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/language.md")
+	text, err := os.ReadFile("../../../docs/docker-reference.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(text), "### Docker\n")
 	for _, of := range []reflect.Type{reflect.TypeFor[config](), reflect.TypeFor[containerOptions]()} {
 		for f := range of.Fields() {
-			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); !strings.Contains(section, "`"+name+"`") && !f.Anonymous {
-				t.Errorf("docs/language.md does not say what %s is", name)
+			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); !strings.Contains(string(text), "`"+name+"`") && !f.Anonymous {
+				t.Errorf("docs/docker-reference.md does not document %s", name)
 			}
 		}
 	}

@@ -2,7 +2,7 @@
 // semantics. It keeps no state between calls: Tell replays all inputs from the
 // beginning, and the run waits wherever they end.
 //
-// It is written from the specification (docs/semantics.md, docs/language.md) and is
+// It is written from the specification (docs/semantics.md and the language reference) and is
 // independent of package run, so agreement between the two is unlikely to be an
 // accident. It covers tasks and retries, joins, gates, approvals, waits, events,
 // forEach, transitions, pauses, cancellation, compensation, stepped deployments and
