@@ -38,14 +38,14 @@ func TestCIImage_StartsRun(t *testing.T) {
 			skipMissingDependency(t, program, program+" is not on PATH")
 		}
 	}
-	const page = "first-week.md"
+	const page = "ci-images.md"
 	s := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
 	t.Cleanup(s.Close)
 	host, source := strings.TrimPrefix(s.URL, "http://"), t.TempDir()
 	here := strings.NewReplacer("registry.acme.example", host, "https://git.acme.example/shop.git", source)
 
 	d := newShellEnv(t, here.Replace(docsSnippet(t, page, "yaml image", 0))+releaseDefinitions)
-	secrets := strings.Fields(d.runScript(docsSnippet(t, page, "sh secrets", 0)))
+	secrets := strings.Fields(d.runScript(docsSnippet(t, "ci-events.md", "sh secrets", 0)))
 	d.startScript("penstock worker --kinds image")
 	d.runScript("git init --quiet " + source)
 	_, jenkins, _ := strings.Cut(docsSnippet(t, page, "groovy jenkins image", 0), "sh '''\n")

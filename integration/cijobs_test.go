@@ -19,7 +19,7 @@ func TestCIJob_WaitsForRun(t *testing.T) {
 			skipMissingDependency(t, program, program+" is not on PATH")
 		}
 	}
-	const page = "first-week.md"
+	const page = "ci.md"
 	d := newShellEnv(t, `
 apiVersion: penstock/v1
 kind: Workflow
@@ -32,15 +32,9 @@ spec:
     done: {final: succeeded}
     failed: {final: failed, message: the commit is bad}
 ---
-apiVersion: penstock/v1
-kind: Roles
-metadata: {name: people}
-spec:
-  roles: {ci: {users: [ci]}}
-  permissions: [{roles: [ci], allow: [run.start], workflows: [release]}]
-`)
+`+docsSnippet(t, page, "yaml roles", 0))
 	requireNoError(t, os.WriteFile(filepath.Join(d.dir, "penstock-run.sh"), []byte(docsSnippet(t, page, "sh waits", 0)), 0o755))
-	secrets := strings.Fields(d.runScript("penstock auth user add ci --out ci.json; jq -r '.penstock_http, .penstock_token' ci.json"))
+	secrets := strings.Fields(d.runScript(docsSnippet(t, page, "sh secrets", 0)))
 	_, jenkins, _ := strings.Cut(docsSnippet(t, page, "groovy jenkins waits", 0), "sh '''\n")
 	jenkins, _, _ = strings.Cut(jenkins, "'''")
 	for _, job := range [][2]string{{"GITHUB_RUN_ID=7 GITHUB_RUN_ATTEMPT=1 GITHUB_SHA", extractJobScript(t, docsSnippet(t, page, "yaml github waits", 0))},

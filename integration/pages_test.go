@@ -221,16 +221,16 @@ func (d *shellEnv) waitForEvent(typ string, n int) (found events.Happening) {
 	return found
 }
 
-func TestFirstWeekGuide_CommandsWork(t *testing.T) {
+func TestSetupGuides_CommandsWork(t *testing.T) {
 	t.Parallel()
 	for _, program := range []string{"jq", "curl", "git"} {
 		if _, err := exec.LookPath(program); err != nil {
 			skipMissingDependency(t, program, program+" is not on PATH")
 		}
 	}
-	const page = "first-week.md"
+	const page = "ci-events.md"
 	d := newShellEnv(t, deployDefinitions)
-	d.runScript("mkdir shop cart; echo 'module example.com/shop' > shop/go.mod; echo 'package main' > shop/main.go; penstock init shop; penstock apply -f shop/penstock; " + docsSnippet(t, page, "sh several", 0))
+	d.runScript("mkdir shop cart; echo 'module example.com/shop' > shop/go.mod; echo 'package main' > shop/main.go; penstock init shop; penstock apply -f shop/penstock; " + docsSnippet(t, "init.md", "sh several", 0))
 
 	secrets := strings.Fields(d.runScript(docsSnippet(t, page, "sh secrets", 0)))
 	reach := fmt.Sprintf("export PENSTOCK_HTTP=%s PENSTOCK_TOKEN=%s ", secrets[len(secrets)-2], secrets[len(secrets)-1])
@@ -242,14 +242,14 @@ func TestFirstWeekGuide_CommandsWork(t *testing.T) {
 		}
 	}
 
-	d.startScript(docsSnippet(t, page, "sh proxy", 0) + deployWorkerCommand)
+	d.startScript(docsSnippet(t, "proxies.md", "sh proxy", 0) + deployWorkerCommand)
 	d.runScript("penstock run release --wait --input artifact=one; penstock run release --wait --input artifact=two")
 	if out := d.runScript("penstock logs " + d.waitForEvent("environment.deployed", 1).Run); !strings.Contains(out, "http://proxy.acme.example:3128 https://go.acme.example") {
 		t.Errorf("the worker does not pass the proxies on:\n%s", out)
 	}
-	d.runScript(docsSnippet(t, page, "sh rollback", 0))
+	d.runScript(docsSnippet(t, "rollback.md", "sh history", 0) + docsSnippet(t, "rollback.md", "sh rollback", 0))
 	if now := d.waitForEvent("environment.deployed", 3); now.Artifact != "one" {
 		t.Errorf("after the rollback %s is deployed", now.Artifact)
 	}
-	d.runScript(docsSnippet(t, page, "sh upgrade", 0) + docsSnippet(t, page, "sh upgraded", 0))
+	d.runScript(docsSnippet(t, "upgrade.md", "sh upgrade", 0) + docsSnippet(t, "upgrade.md", "sh upgraded", 0))
 }

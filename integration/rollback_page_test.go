@@ -41,7 +41,7 @@ func TestRollbackPage_CommandsWork(t *testing.T) {
 			skipMissingDependency(t, program, program+" is not on PATH")
 		}
 	}
-	const page = "rollback.md"
+	const page, reference = "rollback.md", "rollback-reference.md"
 	logs := t.TempDir()
 	d := newShellEnv(t, strings.ReplaceAll(stagedDefinitions, "LOGS", logs))
 	d.startScript("penstock worker --work-dir work")
@@ -75,16 +75,16 @@ func TestRollbackPage_CommandsWork(t *testing.T) {
 	prints(docsSnippet(t, page, "sh rollback", 0), "Run succeeded")
 	deployed("production", "v1 v2 v1")
 	deployed("staging", "v1 v2")
-	prints(docsSnippet(t, page, "sh compare", 0), "1 commit behind staging")
+	prints(docsSnippet(t, reference, "sh compare", 0), "1 commit behind staging")
 	prints("penstock environments", "1 commit behind staging")
 
-	mark := strings.Split(strings.ReplaceAll(docsSnippet(t, page, "sh mark", 0), "sha256:fcde2b2edba5", bad), "\n")
+	mark := strings.Split(strings.ReplaceAll(docsSnippet(t, reference, "sh mark", 0), "sha256:fcde2b2edba5", bad), "\n")
 	prints(mark[0]+"\n"+mark[1], "corrupts orders")
 	prints("penstock history production", "rolled back, marked bad", "rollback")
 	prints(run+" || echo exit $?", "marked_bad", "exit 7")
 	prints(mark[2]+"\n"+mark[1], "no artifacts are marked")
 
-	prints(docsSnippet(t, page, "sh restart", 0), "Run succeeded")
+	prints(docsSnippet(t, reference, "sh restart", 0), "Run succeeded")
 	deployed("production", "v1 v2 v1 v1")
 
 	release("v3")

@@ -94,10 +94,19 @@ func TestWriteJUnit_ReportsWriteError(t *testing.T) {
 
 var yamlBlock = regexp.MustCompile("(?ms)^```(yaml|yaml fails)\n(.*?)^```$")
 
-// TestDocumentation_ScenariosBehaveAsDescribed runs the scenarios in
-// docs/testing.md.
+// TestDocumentation_ScenariosBehaveAsDescribed runs the scenarios in the testing guide
+// and its reference.
 func TestDocumentation_ScenariosBehaveAsDescribed(t *testing.T) {
-	text, err := os.ReadFile("../../docs/testing.md")
+	runPageScenarios(t, "testing-reference.md")
+	failure, _, _ := strings.Cut(runPageScenarios(t, "testing.md"), "  timeline") // the page omits the timeline
+	pages.Holds(t, "docs/testing.md", "failure", "```text\n"+failure+"```", *update)
+}
+
+// runPageScenarios checks that only the scenarios that a page marks with "fails" fail,
+// and returns their reports.
+func runPageScenarios(t *testing.T, page string) string {
+	t.Helper()
+	text, err := os.ReadFile("../../docs/" + page)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +124,11 @@ func TestDocumentation_ScenariosBehaveAsDescribed(t *testing.T) {
 	}
 	var out bytes.Buffer
 	a := newApp(nil, &out, &out)
-	for _, r := range runScenarios(set.Catalog(), regexp.MustCompile("")).results {
+	results := runScenarios(set.Catalog(), regexp.MustCompile("")).results
+	if len(results) == 0 {
+		t.Errorf("%s has no scenarios", page)
+	}
+	for _, r := range results {
 		fails := r.Scenario.Origin.Pos.File == "release_test.yaml"
 		if r.Passed() == fails {
 			t.Errorf("%s: %+v", r.Scenario.Metadata.Name, r.Failures)
@@ -124,14 +137,17 @@ func TestDocumentation_ScenariosBehaveAsDescribed(t *testing.T) {
 			a.printFailedScenario(r)
 		}
 	}
-	failure, _, _ := strings.Cut(out.String(), "  timeline") // the page omits the timeline
-	pages.Holds(t, "docs/testing.md", "failure", "```text\n"+failure+"```", *update)
+	return out.String()
 }
 
-// TestDocumentation_ScenarioCommandsRun runs the commands in docs/testing.md on its
-// examples, except those that need a server.
+// TestDocumentation_ScenarioCommandsRun runs the commands in the testing guide and
+// its reference on the guide's examples, except those that need a server.
 func TestDocumentation_ScenarioCommandsRun(t *testing.T) {
 	text, err := os.ReadFile("../../docs/testing.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	reference, err := os.ReadFile("../../docs/testing-reference.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,7 +165,7 @@ func TestDocumentation_ScenarioCommandsRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	tried := 0
-	for _, block := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```$").FindAllStringSubmatch(string(text), -1) {
+	for _, block := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```$").FindAllStringSubmatch(string(text)+string(reference), -1) {
 		for command := range strings.Lines(block[1]) {
 			command, _, _ = strings.Cut(command, " #")
 			var words []string

@@ -163,7 +163,7 @@ func TestLibraryPage_ListsStarters(t *testing.T) {
 		_, catalog := loadStarter(t, s)
 		rows = append(rows, []string{"`" + s.Name + "`", s.About, strings.Join(customTaskKinds(catalog), ", ")})
 	}
-	pages.Holds(t, "docs/library.md", "starters", pages.Table([]string{"starter", "does", "you write workers for"}, rows...), *update)
+	pages.Holds(t, "docs/library.md", "starters", pages.Table([]string{"Starter", "Description", "Custom task kinds"}, rows...), *update)
 }
 
 func customTaskKinds(c *workflows.Catalog) (own []string) {
