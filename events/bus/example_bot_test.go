@@ -10,8 +10,8 @@ import (
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
-// show puts every notification into the chat. What waits for people gets
-// buttons, which carry what they are about: a click decides on what was shown.
+// show posts every notification to the chat. For a pending approval, about
+// identifies the content that was shown, so a click cannot approve anything else.
 func show(ctx context.Context, conn *bus.Conn, cursor uint64, store func(uint64), post func(text string, about *events.Decide)) error {
 	o := bus.FollowOptions{Types: []string{"notification"}, After: cursor, OnCursor: store}
 	return conn.Follow(ctx, o, func(_ context.Context, e *events.Event) error {
@@ -28,8 +28,8 @@ func show(ctx context.Context, conn *bus.Conn, cursor uint64, store func(uint64)
 	})
 }
 
-// click passes on what somebody decided, over a connection of their own, and
-// gives the answer for the chat. id is the chat's own of this click.
+// click sends a user's decision over that user's connection, and returns the
+// reply to show in the chat. id is the chat service's ID for the click.
 func click(ctx context.Context, person *bus.Conn, id, decision, comment string, about events.Decide) (string, error) {
 	about.ID, about.Decision, about.Comment = id, decision, comment
 	answer, err := person.Request(ctx, events.VerbDecide, about, nil)
@@ -37,7 +37,7 @@ func click(ctx context.Context, person *bus.Conn, id, decision, comment string, 
 		return "this does not count: " + refusal.Reason, nil
 	}
 	if err != nil {
-		return "", err // nobody answered; the same click may be sent again
+		return "", err // no response; it is safe to retry with the same id
 	}
 	return fmt.Sprintf("%s, record %d", decision, answer.Record), nil
 }
