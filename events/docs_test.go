@@ -94,8 +94,8 @@ func TestEventsPage_ListsTypesAndFields(t *testing.T) {
 		}
 		fields = append(fields, []string{"`" + jsonName(t, f.Name) + "`", about[f.Name]})
 	}
-	pages.Holds(t, eventsDocPath, "types", pages.Table([]string{"type", "when", "fields"}, rows...), *update)
-	pages.Holds(t, eventsDocPath, "fields", pages.Table([]string{"field", "is"}, fields...), *update)
+	pages.Holds(t, eventsDocPath, "types", pages.Table([]string{"Type", "Emitted when", "Fields"}, rows...), *update)
+	pages.Holds(t, eventsDocPath, "fields", pages.Table([]string{"Field", "Meaning"}, fields...), *update)
 }
 
 // jsonExamples returns the JSON blocks of the page. Each has the word after "json",

@@ -54,19 +54,3 @@ spec:
 		}
 	}
 }
-
-func TestBotsPage_PythonBotApproves(t *testing.T) {
-	t.Parallel()
-	if _, err := exec.LookPath("python3"); err != nil {
-		skipMissingDependency(t, "python3", "python3 is not on PATH")
-	}
-	d := newShellEnv(t, docsSnippet(t, "events.md", "yaml", 0))
-	d.runScript("penstock auth user add marta --out marta.json; penstock run checkout --input commit=" + strings.Repeat("1f", 20))
-	secrets := strings.Fields(d.runScript("jq -r '.penstock_http, .penstock_token' marta.json"))
-	program := strings.Replace(docsSnippet(t, "bots.md", "python bot", 0), "types=approval.requested", "types=approval.requested&after=0", 1)
-	requireNoError(t, os.WriteFile(filepath.Join(d.dir, "bot.py"), []byte(program), 0o600))
-	lines := d.startScript(fmt.Sprintf("PENSTOCK_HTTP=%s PENSTOCK_TOKEN=%s exec python3 bot.py", secrets[len(secrets)-2], secrets[len(secrets)-1]))
-	if first, second := <-lines, <-lines; first != "checkout 1f1f1f1 waits in approve" || second != "applied" {
-		t.Errorf("the bot says %q, %q", first, second)
-	}
-}

@@ -37,8 +37,8 @@ func main() {
 }
 `
 
-// The test runs the programs in docs/flags.md: one that uses the OpenFeature SDK and
-// provider, and one in Python without an SDK.
+// The test runs the programs in docs/flags.md and docs/flags-reference.md: one that uses
+// the OpenFeature SDK and provider, and one in Python without an SDK.
 func TestFlagsPage_ClientsEvaluateFlags(t *testing.T) {
 	t.Parallel()
 	d := newShellEnv(t, docsSnippet(t, "flags.md", "yaml", 0)+"---\n{apiVersion: penstock/v1, kind: Environment, metadata: {name: production}}\n---\n{apiVersion: penstock/v1, kind: Environment, metadata: {name: staging}}\n")
@@ -58,7 +58,7 @@ func TestFlagsPage_ClientsEvaluateFlags(t *testing.T) {
 	}
 	programs["go"] = d.command(t.Context(), "exec ./asks")
 	if _, err := exec.LookPath("python3"); err == nil {
-		functions, call, _ := strings.Cut(docsSnippet(t, "flags.md", "python", 0), "\nprint(")
+		functions, call, _ := strings.Cut(docsSnippet(t, "flags-reference.md", "python", 0), "\nprint(")
 		requireNoError(t, os.WriteFile(filepath.Join(d.dir, "asks.py"), []byte(functions+"\nimport sys\nfor line in sys.stdin:\n    print("+strings.TrimRight(call, ")\n")+"), flush=True)\n"), 0o644))
 		programs["python"] = d.command(t.Context(), "exec python3 asks.py")
 	} else if strings.Contains(os.Getenv("PENSTOCK_REQUIRE"), "python3") {
@@ -97,6 +97,11 @@ func TestFlagsPage_ClientsEvaluateFlags(t *testing.T) {
 	wants("when it is on again", "true")
 	if out := d.runScript("penstock flags; penstock audit report"); !strings.Contains(out, "flag new-checkout off") || !strings.Contains(out, "payments fail") {
 		t.Errorf("the commands do not tell what was done:\n%s", out)
+	}
+	d.saveSnippet("release.yaml", "flags.md", "yaml release")
+	d.runScript(docsSnippet(t, "flags.md", "sh release", 0))
+	if changed := d.waitForEvent("flag.changed", 3); changed.Share == nil || *changed.Share != 10 {
+		t.Errorf("after the first step of the release: %+v", changed)
 	}
 	proxy.Close()
 	if ask := asks["python"]; ask != nil {

@@ -221,7 +221,7 @@ func TestBotsPage_ShellBotApprovesAndReportsErrors(t *testing.T) {
 	d.runScript(docsSnippet(t, "events.md", "sh nats", 0))
 	d.runScript("penstock auth user add releases-bot --out bot.json; penstock auth user add marta --out marta.json; penstock auth user add ana --out ana.json")
 	var said []string
-	d.publishUntil(d.startScript(docsSnippet(t, "bots.md", "sh bot", 0)), func(line string) bool {
+	d.publishUntil(d.startScript(docsSnippet(t, "bots-reference.md", "sh bot", 0)), func(line string) bool {
 		said = append(said, line)
 		return strings.HasSuffix(line, ": Succeeded")
 	})
@@ -250,7 +250,7 @@ func TestBotsPage_HTTPBotApproves(t *testing.T) {
 	}
 	d := newShellEnv(t, docsSnippet(t, "events.md", "yaml", 0))
 	d.runScript("penstock auth user add marta --out marta.json; penstock run checkout --input commit=" + strings.Repeat("1f", 20))
-	fromTheStart := strings.Replace(docsSnippet(t, "bots.md", "sh curl bot", 0), "types=approval.requested", "types=approval.requested&after=0", 1)
+	fromTheStart := strings.Replace(docsSnippet(t, "bots-reference.md", "sh curl bot", 0), "types=approval.requested", "types=approval.requested&after=0", 1)
 	lines := d.startScript(fromTheStart)
 	if first, second := <-lines, <-lines; first != "checkout 1f1f1f1 waits in approve" || second != "applied" {
 		t.Errorf("the bot says %q, %q", first, second)

@@ -15,7 +15,7 @@ import (
 )
 
 // botSource wraps the Go code from the docs in a runnable file. BOT is replaced with
-// the code in docs/bots.md, and PUBLISH and FOLLOW with the code in docs/events.md.
+// the code in docs/bots-reference.md, and PUBLISH and FOLLOW with that in docs/events.md.
 const botSource = `package main
 
 import (
@@ -84,7 +84,7 @@ func main() {
 func TestBotsPage_GoCodePublishesFollowsAndApproves(t *testing.T) {
 	t.Parallel()
 	d := newShellEnv(t, docsSnippet(t, "events.md", "yaml", 0))
-	source := strings.NewReplacer("BOT", docsSnippet(t, "bots.md", "go", 0), "PUBLISH", docsSnippet(t, "events.md", "go", 0),
+	source := strings.NewReplacer("BOT", docsSnippet(t, "bots-reference.md", "go", 0), "PUBLISH", docsSnippet(t, "events.md", "go", 0),
 		"FOLLOW", docsSnippet(t, "events.md", "go", 1)).Replace(botSource)
 	main := filepath.Join(d.dir, "main.go")
 	requireNoError(t, os.WriteFile(main, []byte(source), 0o644))

@@ -10,7 +10,7 @@ import (
 )
 
 // fakeTerraformScript is used on machines without Terraform. It accepts the command
-// lines in docs/tools.md and records each apply in its state file.
+// lines in docs/terraform.md and records each apply in its state file.
 const fakeTerraformScript = `#!/bin/sh
 state=$(sed -n 's/.*path = "\(.*\)".*/\1/p' main.tf)
 touch "$state"
@@ -29,14 +29,14 @@ func TestTerraformPlan_IsApprovedAndApplied(t *testing.T) {
 	if _, err := exec.LookPath("git"); err != nil {
 		skipMissingDependency(t, "git", "git is not on PATH")
 	}
-	const page = "tools.md"
-	d := newShellEnv(t, docsSnippet(t, page, "yaml", 6))
+	const page = "terraform.md"
+	d := newShellEnv(t, docsSnippet(t, page, "yaml", 0))
 	program := fakeTerraformScript
 	if original, err := exec.LookPath("terraform"); err == nil {
 		program = fmt.Sprintf("#!/bin/sh\nCHECKPOINT_DISABLE=1 exec %q \"$@\"\n", original)
 	}
 	state := filepath.Join(d.dir, "state")
-	for name, text := range map[string]string{"bin/terraform": program, "infra/plan.sh": docsSnippet(t, page, "sh plan.sh", 0), "infra/apply.sh": docsSnippet(t, page, "sh apply.sh", 1),
+	for name, text := range map[string]string{"bin/terraform": program, "infra/plan.sh": docsSnippet(t, page, "sh plan.sh", 0), "infra/apply.sh": docsSnippet(t, page, "sh apply.sh", 0),
 		"infra/main.tf": fmt.Sprintf("terraform {\n  backend \"local\" {\n    path = %q\n  }\n}\nresource \"terraform_data\" \"shop\" {\n  input = timestamp()\n}\n", state)} {
 		file := filepath.Join(d.dir, name)
 		requireNoError(t, os.MkdirAll(filepath.Dir(file), 0o755))

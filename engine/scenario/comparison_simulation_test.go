@@ -115,7 +115,7 @@ func (m trafficModel) draw(r *rand.Rand, weight int, bounds []any) (errors, late
 }
 
 // TestComparison_ErrorRates runs the engine with the default settings on simulated
-// traffic. With -v -canary-runs 1000, it prints the table in docs/canary.md.
+// traffic. With -v -canary-runs 1000, it prints the table in docs/canary-reference.md.
 func TestComparison_ErrorRates(t *testing.T) {
 	slack := 1e-6
 	if *canaryRuns < 1000 { // too few to resolve 1%, so allow one more run

@@ -11,7 +11,7 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// The bot example in docs/bots.md must match the code that this package compiles and
+// The bot example in docs/bots-reference.md must match the code that this package compiles and
 // runs, from the doc comment of the function show to the end of the function click.
 func TestBotsPage_MatchesCompiledCode(t *testing.T) {
 	code, err := os.ReadFile("example_bot_test.go")
@@ -19,21 +19,21 @@ func TestBotsPage_MatchesCompiledCode(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := string(code)
-	begin, end := strings.Index(text, "// show puts"), strings.Index(text, "\n// A chat bot:")
+	begin, end := strings.Index(text, "// show posts"), strings.Index(text, "\n// A chat bot:")
 	if begin < 0 || end < begin {
-		t.Fatal("example_bot_test.go has not the two functions that the page shows")
+		t.Fatal("example_bot_test.go does not have the two functions that the page shows")
 	}
-	page, err := os.ReadFile("../../docs/bots.md")
+	page, err := os.ReadFile("../../docs/bots-reference.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(string(page), text[begin:end]+"```\n") {
-		t.Errorf("docs/bots.md does not show this code:\n%s", text[begin:end])
+		t.Errorf("docs/bots-reference.md does not show this code:\n%s", text[begin:end])
 	}
 }
 
 func TestBotsPage_CoversAllDecisionFields(t *testing.T) {
-	page, err := os.ReadFile("../../docs/bots.md")
+	page, err := os.ReadFile("../../docs/bots-reference.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func TestBotsPage_CoversAllDecisionFields(t *testing.T) {
 	for f := range v.Type().Fields() {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if v.FieldByIndex(f.Index).IsZero() || !regexp.MustCompile("(?m)^\\| [^|]*`"+name+"`").Match(page) {
-			t.Errorf("docs/bots.md does not show the field %s of a decision, or does not explain it", name)
+			t.Errorf("docs/bots-reference.md does not show the field %s of a decision, or does not explain it", name)
 		}
 	}
 }

@@ -1,6 +1,6 @@
 // Package sequential tests whether a new version has more errors or higher latency
 // than the old one. A test may be checked after every sample without raising its false
-// alarm rate. docs/canary.md describes the method and its assumptions.
+// alarm rate. docs/canary-reference.md describes the method and its assumptions.
 //
 // Results are recorded and replayed, so they must be identical on every platform. The
 // package therefore uses only math/big and the operations that IEEE 754 defines

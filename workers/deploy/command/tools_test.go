@@ -36,6 +36,9 @@ func requireProgram(t *testing.T, name string) string {
 	return path
 }
 
+// walkthrough selects the guide's numbered steps instead of one of its examples.
+const walkthrough = ""
+
 // example returns a site with the target and scripts from a section of the manual. Each
 // stand-in is a program on PATH that accepts only the real tool's documented command
 // lines, and keeps its state in $SERVER.
@@ -48,7 +51,9 @@ func example(t *testing.T, heading string, standIns map[string]string) *site {
 		t.Fatal(err)
 	}
 	_, section, ok := strings.Cut(string(text), "\n### "+heading+"\n")
-	if !ok {
+	if heading == walkthrough {
+		section = string(text)
+	} else if !ok {
 		t.Fatalf("%s has no section %s", manual, heading)
 	}
 	section, _, _ = strings.Cut(section, "\n### ")
@@ -119,7 +124,7 @@ func TestExampleSSH(t *testing.T) {
 	if _, proc := os.Stat("/proc/self/exe"); err != nil || proc != nil {
 		t.Skip("needs Linux")
 	}
-	s := example(t, "ssh and systemd", map[string]string{
+	s := example(t, walkthrough, map[string]string{
 		"ssh": `if [ $# != 2 ] || [ "$1" != deploy@shop.acme.example ]; then echo "usage: ssh destination command, not $*" >&2; exit 255; fi
 exec sh -c "$(echo "$2" | sed "s#/srv/shop#$SERVER#g")"`,
 		"sudo": `exec "$@"`,
@@ -216,14 +221,15 @@ esac`})
 }
 
 func TestThePageDocumentsEverySetting(t *testing.T) {
-	text, err := os.ReadFile(manual)
+	const reference = "../../../docs/tools-reference.md"
+	text, err := os.ReadFile(reference)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, of := range command.Documented {
 		for f := range of.Fields() {
 			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "-" && !f.Anonymous && !strings.Contains(string(text), "`"+name+"`") {
-				t.Errorf("%s does not say what %s is", manual, name)
+				t.Errorf("%s does not say what %s is", reference, name)
 			}
 		}
 	}

@@ -11,14 +11,21 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-const manual = "../../../docs/gitops.md"
+const (
+	guide  = "../../../docs/gitops.md"
+	manual = "../../../docs/gitops-reference.md"
+)
 
 func TestTheExamplesDeploy(t *testing.T) {
 	text, err := os.ReadFile(manual)
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := regexp.MustCompile("(?ms)^```yaml\n(.*?)^```$").FindAllStringSubmatch(string(text), -1)
+	steps, err := os.ReadFile(guide)
+	if err != nil {
+		t.Fatal(err)
+	}
+	found := regexp.MustCompile("(?ms)^```yaml\n(.*?)^```$").FindAllStringSubmatch(string(steps)+string(text), -1)
 	if len(found) != 7 {
 		t.Fatalf("%d examples", len(found))
 	}

@@ -294,7 +294,7 @@ func wrapAPIError(k objectKey, err error) error {
 	}
 	switch {
 	case apierrors.IsForbidden(err) && !strings.Contains(err.Error(), "quota"):
-		return &deploy.Failure{Code: "forbidden", Message: message + "; grant the worker's account the Role in docs/kubernetes.md, and any other permissions that the manifests need"}
+		return &deploy.Failure{Code: "forbidden", Message: message + "; grant the worker's account the Role in docs/kubernetes-reference.md, and any other permissions that the manifests need"}
 	case apierrors.IsUnauthorized(err):
 		return &deploy.Failure{Code: "forbidden", Message: message + "; the credentials in the worker's kubeconfig are not valid"}
 	case isTransient(err):

@@ -8,7 +8,7 @@ import (
 	"github.com/penstock-cd/penstock/workers/deploy/kubernetes"
 )
 
-const docsPath = "../../../docs/kubernetes.md"
+const docsPath = "../../../docs/kubernetes-reference.md"
 
 func readDocs(t *testing.T) string {
 	t.Helper()

@@ -8,7 +8,7 @@ import (
 )
 
 // The rule that compares a new version's error rate with the old one's. It is
-// documented in docs/router.md.
+// documented in docs/local-reference.md.
 const (
 	minRequests       = 20  // for a rate to count
 	minBrokenRequests = 5   // if all of them fail

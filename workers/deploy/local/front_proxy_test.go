@@ -113,9 +113,9 @@ func writeCertificate(t *testing.T) (dir string) {
 	return dir
 }
 
-// TestRouter_WorksBehindTheHTTPSRecipes runs the proxy configurations in docs/router.md.
+// TestRouter_WorksBehindTheHTTPSRecipes runs the proxy configurations in docs/https.md.
 func TestRouter_WorksBehindTheHTTPSRecipes(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/router.md")
+	page, err := os.ReadFile("../../../docs/https.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 // A request hangs if its response has not started after one of these times. The rule is
-// documented in docs/router.md.
+// documented in docs/local-reference.md.
 const (
 	abandonTimeout = 900 * time.Millisecond // when its client leaves; just under the common timeout of 1s
 	hangTimeout    = 5 * time.Second        // when it is still in flight at a measurement

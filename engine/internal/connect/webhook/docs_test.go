@@ -18,9 +18,9 @@ import (
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
-func readForgesDoc(t *testing.T) string {
+func readDocsPage(t *testing.T, name string) string {
 	t.Helper()
-	text, err := os.ReadFile("../../../../docs/forges.md")
+	text, err := os.ReadFile("../../../../docs/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,18 +30,18 @@ func readForgesDoc(t *testing.T) string {
 // TestThePageNamesEveryTypeAndField checks that the manual covers everything that
 // triggers can read.
 func TestThePageNamesEveryTypeAndField(t *testing.T) {
-	text := readForgesDoc(t)
+	text := readDocsPage(t, "git-providers-reference.md")
 	for _, typ := range []string{BranchPushed, BranchCreated, BranchDeleted, TagCreated, TagDeleted, ReleaseCreated, CommentCreated, ChangeCreated, ChangeUpdated,
 		ChangeReviewed, ChangeMerged, ChangeAbandoned, RunQueued, RunStarted, RunFinished} {
 		name := regexp.MustCompile(`(.*)(\.[a-z]+)\.\d+\.\d+\.\d+$`).FindStringSubmatch(typ)
 		if !strings.Contains(text, "`"+name[1]+name[2]+"`") && !regexp.MustCompile("`"+regexp.QuoteMeta(name[1])+`\.[a-z]+`+"`[^|]*`"+regexp.QuoteMeta(name[2])+"`").MatchString(text) {
-			t.Errorf("docs/forges.md does not name %s", typ)
+			t.Errorf("docs/git-providers-reference.md does not name %s", typ)
 		}
 	}
 	custom := reflect.TypeFor[Custom]()
 	for i := range custom.NumField() {
 		if name, _, _ := strings.Cut(custom.Field(i).Tag.Get("json"), ","); !strings.Contains(text, "`"+name+"`") {
-			t.Errorf("docs/forges.md does not name the field %s", name)
+			t.Errorf("docs/git-providers-reference.md does not name the field %s", name)
 		}
 	}
 }
@@ -74,8 +74,9 @@ func recordedEvents(t *testing.T) (all []*events.Event) {
 // recorded events, as if those came from the example's repository.
 func TestTheTriggersOfThePageStartRuns(t *testing.T) {
 	all, tried := recordedEvents(t), 0
-	for _, block := range regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(readForgesDoc(t), -1) {
-		set, problems := parse.Files([]parse.File{{Name: "forges.md", Content: []byte(strings.ReplaceAll(block[1], "acme/checkout", "acme/shop"))}})
+	text := readDocsPage(t, "git-providers.md") + readDocsPage(t, "git-providers-reference.md")
+	for _, block := range regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(text, -1) {
+		set, problems := parse.Files([]parse.File{{Name: "example.yaml", Content: []byte(strings.ReplaceAll(block[1], "acme/checkout", "acme/shop"))}})
 		if parse.Failed(problems) {
 			t.Fatal(parse.Text(problems))
 		}
@@ -83,12 +84,12 @@ func TestTheTriggersOfThePageStartRuns(t *testing.T) {
 			for i, trig := range w.Spec.Triggers {
 				tried++
 				if !slices.ContainsFunc(all, func(e *events.Event) bool { return workflows.Match(trig.Event, e.Type) && triggerStartsRun(t, trig, e) }) {
-					t.Errorf("trigger %d of %s takes no event of a forge", i+1, name)
+					t.Errorf("trigger %d of %s matches no recorded event", i+1, name)
 				}
 			}
 		}
 	}
-	if tried < 6 {
+	if tried < 7 {
 		t.Errorf("only %d triggers were found", tried)
 	}
 }
