@@ -61,7 +61,7 @@ func example(t *testing.T, heading string, standIns map[string]string) *site {
 	files := map[string]string{"chart/Chart.yaml": "name: shop\n"}
 	for _, m := range codeBlock.FindAllStringSubmatch(section, -1) {
 		switch {
-		case m[1] != "yaml":
+		case m[1] != "yaml" && m[2] != "":
 			files[m[2]] = m[3]
 		case strings.Contains(m[3], "kind: Environment"):
 			set, problems := parse.Files([]parse.File{{Name: manual, Content: []byte(m[3])}})
