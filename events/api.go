@@ -913,6 +913,9 @@ type ListEnvironments struct {
 	Environment string `json:"environment,omitempty" validate:"max=200"` // only environments with this name, in which * matches any string
 	Limit       int    `json:"limit,omitempty" validate:"gte=0"`         // maximum number of environments. If omitted, all are listed
 	Cursor      string `json:"cursor,omitempty" validate:"max=200"`      // the value of next from the previous page
+	// Brief omits the details of deployments, runs and workers, and the comparisons with
+	// other environments. It is much faster in a large installation.
+	Brief bool `json:"brief,omitempty"`
 }
 
 // Environments lists the environments that are defined or were used.
@@ -964,6 +967,8 @@ type EnvironmentView struct {
 	May      []string        `json:"may,omitempty"`    // the actions that the caller may perform: hold, free
 
 	Live []ArtifactView `json:"live,omitempty"` // every artifact that is live in the environment
+	// Canary is the unfinished deployment that may be serving traffic alongside `live`.
+	Canary *CanaryView `json:"canary,omitempty"`
 	// Behind compares the environment with each one that it promotes from.
 	Behind     []EnvironmentComparison `json:"behind,omitempty"`
 	RestartDue bool                    `json:"restartDue,omitempty"` // whether the target, config or secret references changed after the last deployment

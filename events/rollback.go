@@ -104,6 +104,10 @@ type RollbackPlan struct {
 	Blockers  []string          `json:"blockers,omitempty"`  // what the run would wait for besides approvals, one sentence each: a window, hold, rule or lock
 	Warnings  []string          `json:"warnings,omitempty"`  // warnings to consider before continuing, one sentence each
 	MayHold   bool              `json:"mayHold,omitempty"`   // whether the caller may place a hold on the environment
+	// MayOverride is whether the caller may use an emergency override for the new run.
+	MayOverride bool `json:"mayOverride,omitempty"`
+	// ApprovalsDespiteOverride are the approvals that an emergency override does not bypass.
+	ApprovalsDespiteOverride []PlannedApproval `json:"approvalsDespiteOverride,omitempty"`
 }
 
 // EnvironmentTask is a task other than a deployment that may have changed an environment.
@@ -140,6 +144,7 @@ type ArtifactView struct {
 type CompareEnvironments struct {
 	Environment string `json:"environment" validate:"required"`
 	With        string `json:"with" validate:"required,max=200"` // the other environment
+	Commits     bool   `json:"commits,omitempty"`                // also list the commits between the two versions
 }
 
 // EnvironmentComparison compares the live versions of two environments.
@@ -147,6 +152,10 @@ type EnvironmentComparison struct {
 	Environment string               `json:"environment"`
 	With        string               `json:"with"`      // the other environment
 	Artifacts   []ArtifactComparison `json:"artifacts"` // each artifact that is live in either environment
+	// Changes has the commits between the two versions, once for each pair of commits, if
+	// they were requested, are known, and the caller may read the run that built them.
+	// deployed is this environment's commit, and back is true if it is the newer one.
+	Changes []ChangeView `json:"changes,omitempty"`
 }
 
 // Relations between the versions of an artifact in two environments.

@@ -153,53 +153,6 @@ not repair anything. The unlock is recorded.`,
 	}, &f.Reason)
 }
 
-func (a *app) holdCommand() *cobra.Command {
-	h := events.HoldEnvironment{}
-	until := ""
-	cmd := &cobra.Command{
-		Use:   "hold ENVIRONMENT",
-		Short: "Block new deployments, for example during an incident",
-		Long: `Blocks new deployments to an environment until a given time, or until you run
-penstock environments unhold. The deployed application keeps running, and a
-deployment in progress continues. Waiting runs show the reason.`,
-		Example: `  penstock environments hold production --reason "incident in progress"
-  penstock environments hold production --until 2h --reason "database maintenance"`,
-		RunE: func(cmd *cobra.Command, arg []string) (err error) {
-			if until != "" {
-				if h.Until, err = a.parseFutureTime(until); err != nil {
-					return err
-				}
-			}
-			h.ID, h.Environment = newCommandID(), arg[0]
-			done := "is on hold"
-			if !h.Until.IsZero() {
-				done += " until " + a.formatTime(h.Until)
-			}
-			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvHold, h.Environment, done, h)
-		},
-	}
-	cmd.Flags().StringVar(&until, "until", "", "end the hold at this `TIME`: 2026-11-23T18:00:00Z, or 2h for 2 hours from now")
-	cmd.Flags().StringVarP(&h.Reason, "reason", "m", "", "reason `TEXT` to record and show on waiting runs")
-	return cmd
-}
-
-func (a *app) unholdCommand() *cobra.Command {
-	h := events.HoldEnvironment{}
-	cmd := &cobra.Command{
-		Use:   "unhold ENVIRONMENT",
-		Short: "Release the holds on an environment",
-		Long: `Releases all holds on an environment, or the one given by --hold. Waiting runs
-continue if deployment windows and rules allow it.`,
-		Example: `  penstock environments unhold production --reason "the incident is over"`,
-		RunE: func(cmd *cobra.Command, arg []string) error {
-			h.ID, h.Environment = newCommandID(), arg[0]
-			return a.sendEnvironmentCommand(cmd.Context(), events.VerbEnvUnhold, h.Environment, "is no longer on hold", h)
-		},
-	}
-	cmd.Flags().StringVar(&h.Hold, "hold", "", "`ID` of a single hold, from penstock environments -o json")
-	return withReasonFlag(cmd, &h.Reason)
-}
-
 // sendEnvironmentCommand sends a command to an environment and prints a
 // confirmation.
 func (a *app) sendEnvironmentCommand(ctx context.Context, verb, name, done string, request any) error {

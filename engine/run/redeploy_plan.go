@@ -176,7 +176,21 @@ func PreviewRedeploy(d Definitions, in record.Input, now int64, plan *events.Rol
 	if !r.Expedited {
 		plan.Approvals = x.pendingApprovals()
 	}
+	previewOverride(d, t.State, in, now, plan)
 	return t.Answer
+}
+
+// previewOverride adds to a plan what an emergency override by the sender of start
+// would do to the new run s.
+func previewOverride(d Definitions, s *State, start record.Input, now int64, plan *events.RollbackPlan) {
+	in := start
+	in.ID, in.Kind, in.Start = "override", record.InBreakGlass, nil
+	in.Glass = &events.BreakGlass{Run: s.ID, Environment: s.Redeploy.Environment, Reason: "preview"}
+	t := Step(d, s, 2, in, now)
+	if plan.MayOverride = t.Answer.Status == events.StatusApplied; plan.MayOverride && !plan.Expedited {
+		x := &step{ctx: context.Background(), d: d.For(t.State), s: t.State.clone(), now: now, dryRun: true, forQuery: true}
+		plan.ApprovalsDespiteOverride = x.pendingApprovals()
+	}
 }
 
 // pendingApprovals returns the approvals that a new rollback or restart will request.

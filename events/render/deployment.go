@@ -92,6 +92,8 @@ func Relation(c events.ArtifactComparison, other string) string {
 		distance = Count(c.Commits, "commit") + " "
 	}
 	switch {
+	case c.Relation == events.RelationSame && c.Here != nil && c.There != nil && events.ArtifactDigest(c.Here.Artifact) != events.ArtifactDigest(c.There.Artifact):
+		return "same commit as " + other + ", different artifact"
 	case c.Relation == events.RelationSame:
 		return "same as " + other
 	case c.Relation == events.RelationBehind:

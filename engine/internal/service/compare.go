@@ -12,7 +12,7 @@ import (
 
 // compareEnvironments returns how many commits one environment is behind or ahead of
 // another.
-func (s *Service) compareEnvironments(ctx context.Context, _ Principal, req events.CompareEnvironments) (*events.EnvironmentComparison, error) {
+func (s *Service) compareEnvironments(ctx context.Context, who Principal, req events.CompareEnvironments) (*events.EnvironmentComparison, error) {
 	other := s.o.Definitions.Current().Known(req.With)
 	for _, name := range []string{req.Environment, other} {
 		if err := s.checkEnvironmentExists(name); err != nil {
@@ -35,25 +35,72 @@ func (s *Service) compareEnvironments(ctx context.Context, _ Principal, req even
 			}
 		}
 	}
-	return &out, nil
+	if !req.Commits {
+		return &out, nil
+	}
+	return &out, s.addComparedCommits(ctx, who, &out, req.Environment, other)
+}
+
+// addComparedCommits lists the commits that one environment has and the other lacks.
+func (s *Service) addComparedCommits(ctx context.Context, who Principal, out *events.EnvironmentComparison, environments ...string) error {
+	reads := s.runReadFilter(who)
+	for _, c := range out.Artifacts {
+		if c.Relation != events.RelationBehind && c.Relation != events.RelationAhead ||
+			slices.ContainsFunc(out.Changes, func(v events.ChangeView) bool { return v.Deployed == c.Here.Commit && v.Commit == c.There.Commit }) {
+			continue
+		}
+		v := events.ChangeView{Environment: out.Environment, Repository: c.Here.Repository, Deployed: c.Here.Commit, Commit: c.There.Commit, Back: c.Relation == events.RelationAhead}
+		older, newer := c.Here, c.There
+		if v.Back {
+			older, newer = newer, older
+		}
+		builders := slices.DeleteFunc(s.findBuilders(newer.Artifact, environments), func(id string) bool {
+			line, ok := s.o.Index.Run(id)
+			return !ok || !reads(line.Workflow)
+		})
+		h, err := s.findCommitHistory(ctx, newer.Commit, builders)
+		if err != nil {
+			return err
+		}
+		if h != nil && s.fillCommitsSince(&v, h, older.Commit) {
+			out.Changes = append(out.Changes, v)
+		}
+	}
+	return nil
+}
+
+// findBuilders returns the runs that may have built an artifact, because they deployed
+// it to one of the environments. After a rollback, that is not the run that made it live.
+func (s *Service) findBuilders(artifact string, environments []string) (runs []string) {
+	add := func(id string) {
+		if !slices.Contains(runs, id) && len(runs) < maxBuilderRuns {
+			runs = append(runs, id)
+		}
+	}
+	for _, name := range environments {
+		h := s.o.Index.Environment(name).Versions(nil)
+		for _, l := range h.Live {
+			if l.Ref == artifact {
+				add(l.Run)
+			}
+		}
+		for _, d := range h.Recent {
+			if slices.ContainsFunc(d.Artifacts, func(a record.Artifact) bool { return a.Ref == artifact }) {
+				add(d.Run)
+			}
+		}
+	}
+	return runs
 }
 
 // countFromBuild returns the number of commits by which newer is ahead of its
 // ancestor older, or 0 if that is unknown. It uses the commit history that newer's
 // build reported, and is the fallback for versions that have no stored ancestry.
 func (s *Service) countFromBuild(ctx context.Context, older, newer *events.ArtifactView, environments ...string) (int, error) {
-	var builders []string
-	for _, name := range environments {
-		for _, l := range s.o.Index.Environment(name).Versions(nil).Live {
-			if l.Ref == newer.Artifact {
-				builders = append(builders, l.Run)
-			}
-		}
-	}
 	if older.Commit == "" || newer.Commit == "" || older.Repository == "" || newer.Repository == "" { // commits can be compared only if both repositories are known
 		return 0, nil
 	}
-	h, err := s.findCommitHistory(ctx, newer.Commit, builders)
+	h, err := s.findCommitHistory(ctx, newer.Commit, s.findBuilders(newer.Artifact, environments))
 	if err != nil || h == nil {
 		return 0, err
 	}

@@ -22,6 +22,13 @@ const environmentListTimeout = 2 * time.Second
 func (s *Service) listEnvironments(ctx context.Context, who Principal, req events.ListEnvironments) (*events.Environments, error) {
 	reads := s.runReadFilter(who)
 	names, next := s.selectEnvironments(req)
+	if req.Brief {
+		list := make([]events.EnvironmentView, len(names))
+		for i, name := range names {
+			list[i] = s.summarizeEnvironment(name)
+		}
+		return &events.Environments{Environments: list, Next: next}, nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, environmentListTimeout)
 	defer cancel()
 	list, err := parallelMap(names, func(name string) (events.EnvironmentView, error) {
@@ -33,6 +40,9 @@ func (s *Service) listEnvironments(ctx context.Context, who Principal, req event
 		}
 		s.addRunDetails(ctx, name, &v, reads)
 		s.addVersionStatus(&v, name)
+		if v.Canary != nil {
+			s.addCanaryStatus(ctx, name, v.Canary)
+		}
 		return v, nil
 	})
 	if err != nil {
@@ -59,6 +69,24 @@ func (s *Service) selectEnvironments(req events.ListEnvironments) (names []strin
 	return names, ""
 }
 
+// summarizeEnvironment returns the brief view of an environment: its labels, lock,
+// holds and canary, whether it is open, and its live artifacts without their sources.
+func (s *Service) summarizeEnvironment(name string) events.EnvironmentView {
+	e, def := s.o.Index.Environment(name), s.o.Definitions.Current().Environments[name]
+	full, door, history := s.environmentView(name, e), s.admissionStatus(name, e), e.Versions(def)
+	v := events.EnvironmentView{Name: s.displayName(name), Undefined: def == nil, Holder: full.Holder, Holds: full.Holds, Open: door.Open, Canary: newCanaryView(history)}
+	if !door.Open {
+		v.Closure, v.Until = &door.Closure, optionalTime(door.Until)
+	}
+	if def != nil {
+		v.Labels = def.Metadata.Labels
+	}
+	for _, l := range history.Live {
+		v.Live = append(v.Live, events.ArtifactView{Name: l.Name, Artifact: l.Ref})
+	}
+	return v
+}
+
 // describeEnvironment returns the current view of an environment.
 func (s *Service) describeEnvironment(name string) events.EnvironmentView {
 	e := s.o.Index.Environment(name)
@@ -75,7 +103,9 @@ func (s *Service) describeEnvironment(name string) events.EnvironmentView {
 			v.Freeze = &events.FreezeView{From: f.From, To: f.To, Reason: f.Reason}
 		}
 	}
-	for _, l := range e.Versions(s.o.Definitions.Current().Environment(name)).Live {
+	history := e.Versions(s.o.Definitions.Current().Environment(name))
+	v.Canary = newCanaryView(history)
+	for _, l := range history.Live {
 		v.Live = append(v.Live, artifactView(l.Artifact))
 	}
 	slices.SortStableFunc(v.Live, func(a, b events.ArtifactView) int { return strings.Compare(a.Name, b.Name) })

@@ -379,6 +379,8 @@ var Operations = []Operation{
 			Fields: "hold", Body: "UnholdBody",
 			Sent: object{"hold": "hold-1"}},
 	}},
+	{Verb: events.VerbEnvHoldGroup, contract: handledBy((*Service).holdGroup)},
+	{Verb: events.VerbEnvUnholdGroup, contract: handledBy((*Service).unholdGroup)},
 	{Verb: events.VerbEnvFree, contract: handledBy((*Service).freeEnvironment), Noted: true, HTTP: []Route{
 		{ID: "free-environment", Path: "POST /v1/environments/{environment}/free", Summary: "Unlock an environment",
 			About: "Releases the lock that a finished run kept because it left the environment in an unknown state. Check what is running there first: this repairs nothing.",
