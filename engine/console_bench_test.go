@@ -19,6 +19,9 @@ var benchmarkedPages = []struct{ name, path, want string }{
 	{"run-record", "/runs/FINISHED/record", "staging"},
 
 	{"environments", "/environments", "service0"},
+	{"environments-behind", "/environments?show=behind&page=2", "Behind or different"},
+	{"compare", "/environments/service0-production/compare", "Live versions"},
+	{"holds", "/holds", "500 environments selected"},
 	{"environment", "/environments/service0-production", "Deployment history"},
 	{"rollback", "/environments/service0-production/rollback", "Roll back"},
 

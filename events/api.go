@@ -913,6 +913,7 @@ type ListEnvironments struct {
 	Environment string `json:"environment,omitempty" validate:"max=200"` // only environments with this name, in which * matches any string
 	Limit       int    `json:"limit,omitempty" validate:"gte=0"`         // maximum number of environments. If omitted, all are listed
 	Cursor      string `json:"cursor,omitempty" validate:"max=200"`      // the value of next from the previous page
+	Names       string `json:"names,omitempty"`                          // only environments with one of these names, separated by commas
 	// Brief omits the details of deployments, runs and workers, and the comparisons with
 	// other environments. It is much faster in a large installation.
 	Brief bool `json:"brief,omitempty"`

@@ -339,7 +339,7 @@ func TestConsole_RollbackNeedsSecondApprover(t *testing.T) {
 	}
 
 	marta.signIn("/environments/production")
-	marta.waitFor("/Live.*version two/s.test(document.querySelector('#history li').innerText)")
+	marta.waitFor("/Live.*version two/s.test(document.querySelector('#history tbody tr').innerText)")
 	marta.click(`#history a[href*="/rollback?to="]`)
 	marta.waitForText("somebody else must approve")
 	marta.runActions(chromedp.SendKeys(chromedp.ID("reason"), "prices are wrong\r"))
@@ -355,7 +355,7 @@ func TestConsole_RollbackNeedsSecondApprover(t *testing.T) {
 	ana.click("button[value=approve]")
 
 	marta.waitForText("An earlier version is live") // the rollback starts after the 10-second undo delay
-	marta.waitFor("window.mark && /Live.*rollback/s.test(document.querySelector('#history li').innerText)")
+	marta.waitFor("window.mark && /Live.*rollback/s.test(document.querySelector('#history tbody tr').innerText)")
 	marta.waitFor("document.getElementById('told').textContent.includes('An earlier version is live')") // the result must also be announced to screen readers
 	if now := d.waitForEvent("environment.deployed", 3); now.Artifact != "one" {
 		t.Errorf("after the rollback %s is deployed", now.Artifact)

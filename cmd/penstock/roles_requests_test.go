@@ -44,6 +44,9 @@ var controlRequests = []apiRequest{
 
 	{"environment.hold", `{"id":"ID","environment":"ENVIRONMENT"}`, "POST /v1/environments/ENVIRONMENT/hold", `{}`, "environment", "", "", requiresAction("environment.hold")},
 	{"environment.unhold", `{"id":"ID","environment":"ENVIRONMENT"}`, "POST /v1/environments/ENVIRONMENT/unhold", `{}`, "environment", "", "", requiresAction("environment.hold")},
+	// The results of these are reported for each environment; see TestHold_Group.
+	{"environment.holdGroup", `{"id":"ID","pattern":"none-*","reason":"a drill"}`, "", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
+	{"environment.unholdGroup", `{"id":"ID","pattern":"none-*"}`, "", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
 	{"environment.free", `{"id":"ID","environment":"ENVIRONMENT"}`, "POST /v1/environments/ENVIRONMENT/free", `{}`, "environment", "", "", requiresAction("environment.free")},
 	{"flag.off", `{"id":"ID","flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/off", `{"environment":"ENVIRONMENT"}`, "environment", "", "", requiresAction("environment.hold")},
 	{"flag.on", `{"id":"ID","flag":"banner","environment":"ENVIRONMENT"}`, "POST /v1/flags/banner/on", `{"environment":"ENVIRONMENT"}`, "environment", "", "", requiresAction("environment.hold")},

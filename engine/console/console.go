@@ -72,6 +72,7 @@ type console struct {
 	assetVersion    string // hash of the static files, for cache busting
 	definitionCache catalogCache
 	logIndexes      logIndexCache
+	analyses        analysisCache
 
 	lastVerification sharedVerification
 	provider         *oidcProvider // nil if OpenID is not configured
@@ -109,6 +110,11 @@ func (c *console) registerRoutes() {
 	c.registerSearch()
 	c.page("GET /environments", environmentsPage)
 	c.page("GET /environments/{name}", environmentPage)
+	c.page("GET /environments/{name}/compare", comparisonPage)
+	c.handleForm("POST /environments/{name}/abort", "abort", environmentPage, abortCanary)
+	c.page("GET /holds", holdsPage)
+	c.handleForm("POST /holds", "hold", holdsPage, holdSelection)
+	c.handleForm("POST /holds/release", "release", holdsPage, releaseHold)
 	c.page("GET /flags", flagsPage)
 	c.page("GET /flags/{name}", flagsPage)
 	c.handleForm("POST /flags/{name}/off", "off", flagsPage, turnFlagOff)

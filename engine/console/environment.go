@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/workflows"
 )
@@ -21,20 +22,22 @@ type environmentBody struct {
 	Last     *events.DeploymentView // the latest completed deployment
 	History  []pastDeployment
 	Older    bool // there are older deployments than those in History
+	Expanded bool // the user has asked for the long history
 	Reverted bool // the live version is older than one that was deployed before it
 	Calendar *windowCalendar
 	Rules    []environmentRule
-	Holder   *events.RunView // the run that holds the lock
-	Canary   []*canaryMetric // the analysis metrics of that run's deployment
+	Holder   *events.RunView  // the run that holds the lock
+	Panel    *canaryPanel     // nil if there is no canary
+	Pending  []events.RunView // the rollbacks that have not finished
 	// Hold, Free and Retry are whether the user may hold the environment, unlock it and
 	// redeploy to it.
 	Hold, Free, Retry accessCheck
 }
 
-// accessCheck is whether the user is allowed to perform an action, and why.
+// accessCheck is whether the user is allowed to perform an action.
 type accessCheck struct {
 	May bool
-	Why string
+	Why string // why not, unless the user simply lacks the permission
 }
 
 // environmentRule is a rule that a run must pass to enter an environment.
@@ -46,30 +49,83 @@ type environmentRule struct {
 func environmentPage(v *userRequest) page {
 	defs := v.loadDefinitions()
 	name := defs.Called(v.PathValue("name"))
-	list := queryRequired[events.Environments](v, events.VerbEnvironments, events.ListEnvironments{Environment: name})
-	i := slices.IndexFunc(list.Environments, func(e events.EnvironmentView) bool { return e.Name == name })
-	if i < 0 {
-		return v.abortPage(http.StatusNotFound, "environment %s not found", name)
+	view, err := queryEnvironment(v, name)
+	if v.pageErr = cmp.Or(v.pageErr, err); v.pageErr != nil {
+		return page{}
 	}
-	b := environmentBody{environmentInfo: environmentInfo{EnvironmentView: list.Environments[i], Definition: defs.Environments[name]}}
+	b := environmentBody{environmentInfo: newEnvironmentInfo(view, defs), Pending: loadPendingRollbacks(v, name)}
+	b.loadGaps(v, defs.loadPipelineOrder())
 	b.readHistory(v, defs)
 	if e := b.Definition; e != nil {
 		b.Calendar, b.Rules = newWindowCalendar(e.Spec.Windows, time.Now()), defs.rulesFor(e)
 		b.Hold, b.Free = v.checkAccess(defs, workflows.ActEnvHold, name), v.checkAccess(defs, workflows.ActEnvFree, name)
 	}
 	if b.EnvironmentView.Holder != "" {
-		if b.Holder = tryQueryRun[events.RunView](v, events.VerbGet, b.EnvironmentView.Holder); b.Holder != nil && defs.mayHaveAnalysis(b.Holder.Workflow) {
-			b.Canary, _ = loadCanaryMetrics(v, b.Holder) // the page is still useful without the metrics
+		b.Holder = tryQueryRun[events.RunView](v, events.VerbGet, b.EnvironmentView.Holder)
+	}
+	if b.Canary != nil {
+		b.Panel = loadCanaryPanel(v, defs, &b)
+	}
+	p := page{Name: "environment", Title: name, Tab: "/environments", Command: "penstock history " + name, Body: b}
+	if v.Method == http.MethodPost {
+		p.Address = environmentPath(name)
+	}
+	return p
+}
+
+// queryEnvironment returns the view of one environment.
+func queryEnvironment(v *userRequest, name string) (events.EnvironmentView, error) {
+	list, err := queryService[events.Environments](v, events.VerbEnvironments, events.ListEnvironments{Environment: name})
+	if i := slices.IndexFunc(list.Environments, func(e events.EnvironmentView) bool { return e.Name == name }); i >= 0 {
+		return list.Environments[i], nil
+	}
+	return events.EnvironmentView{}, cmp.Or(err, httpErrorf(http.StatusNotFound, "environment %s not found", name))
+}
+
+// maxActiveRunsSearched is how many of an environment's newest running and waiting runs
+// are searched for rollbacks.
+const maxActiveRunsSearched = 20
+
+// loadPendingRollbacks returns the unfinished rollbacks of an environment.
+func loadPendingRollbacks(v *userRequest, name string) (pending []events.RunView) {
+	for _, status := range []string{run.StatusWaiting, run.StatusRunning} {
+		list, _ := queryService[events.RunList](v, events.VerbList, events.ListRuns{Environment: name, Status: status, Limit: maxActiveRunsSearched}) // the page must also work while runs are unreadable
+		for _, r := range list.Runs {
+			if r.Redeploy == events.KindRollback && r.Status == status {
+				pending = append(pending, r)
+			}
 		}
 	}
-	return page{Name: "environment", Title: name, Tab: "/environments", Command: "penstock history " + name, Body: b}
+	return pending
+}
+
+// maxListedQueue is how many queued runs an environment's page lists.
+const maxListedQueue = 20
+
+// QueuedRuns returns the first queued runs. Those that the user cannot read have only an ID.
+func (b environmentBody) QueuedRuns() (runs []events.RunView) {
+	for _, id := range b.Queue[:min(len(b.Queue), maxListedQueue)] {
+		r := events.RunView{ID: id}
+		if i := slices.IndexFunc(b.Queued, func(q events.RunView) bool { return q.ID == id }); i >= 0 {
+			r = b.Queued[i]
+		}
+		runs = append(runs, r)
+	}
+	return runs
 }
 
 // mayHaveAnalysis reports whether a workflow has a rollout with analysis. It also
 // returns true for a workflow that is no longer defined.
 func (f *activeDefinitions) mayHaveAnalysis(workflow string) bool {
 	w := f.Workflows[workflow]
-	return w == nil || slices.ContainsFunc(w.Ordered(), func(s *workflows.State) bool { d := s.Rollout(); return d != nil && len(d.Analysis) > 0 })
+	return w == nil || slices.ContainsFunc(w.Ordered(), func(s *workflows.State) bool {
+		for _, b := range s.Bodies() {
+			if d := b.Rollout(); d != nil && len(d.Analysis) > 0 {
+				return true
+			}
+		}
+		return false
+	})
 }
 
 // tryQueryRun queries a run that the page can be rendered without. It returns nil on
@@ -90,7 +146,7 @@ func (v *userRequest) checkAccess(defs *activeDefinitions, action, resource stri
 	if err != nil {
 		return accessCheck{Why: err.Error()}
 	}
-	return accessCheck{a.Allowed != nil && *a.Allowed, a.Why}
+	return accessCheck{May: a.Allowed != nil && *a.Allowed}
 }
 
 // rulesFor returns the requirements that a run must meet to enter e, including
@@ -140,7 +196,7 @@ var holdDurations = []struct {
 	Text string
 	time.Duration
 }{
-	{"until lifted", 0},
+	{"until released", 0},
 	{"for 1 hour", time.Hour},
 	{"for 4 hours", 4 * time.Hour},
 	{"for 1 day", 24 * time.Hour},
@@ -150,20 +206,29 @@ var holdDurations = []struct {
 func environmentPath(name string) string { return "/environments/" + url.PathEscape(name) }
 
 func holdEnvironment(v *userRequest) (string, error) {
-	name := v.PathValue("name")
-	h := events.HoldEnvironment{ID: commandID(v), Environment: name, Reason: strings.TrimSpace(v.PostFormValue("reason"))}
+	h, err := readHoldForm(v)
+	if err != nil {
+		return "", err
+	}
+	h.Environment = v.PathValue("name")
+	_, err = v.callService(events.VerbEnvHold, h)
+	return environmentPath(h.Environment), err
+}
+
+// readHoldForm returns the ID, reason and end of a new hold.
+func readHoldForm(v *userRequest) (events.HoldEnvironment, error) {
+	h := events.HoldEnvironment{ID: commandID(v), Reason: strings.TrimSpace(v.PostFormValue("reason"))}
 	if h.Reason == "" {
-		return "", httpErrorf(http.StatusUnprocessableEntity, "a hold needs a reason, which is shown on waiting runs")
+		return h, httpErrorf(http.StatusUnprocessableEntity, "a hold needs a reason, which is shown on waiting runs")
 	}
 	if lasts := v.PostFormValue("for"); lasts != "" && lasts != "0s" {
 		d, err := time.ParseDuration(lasts)
 		if err != nil || d <= 0 {
-			return "", httpErrorf(http.StatusUnprocessableEntity, "invalid hold duration %q", lasts)
+			return h, httpErrorf(http.StatusUnprocessableEntity, "invalid hold duration %q", lasts)
 		}
 		h.Until = time.Now().Add(d).UTC()
 	}
-	_, err := v.callService(events.VerbEnvHold, h)
-	return environmentPath(name), err
+	return h, nil
 }
 
 func unholdEnvironment(v *userRequest) (string, error) {

@@ -16,7 +16,7 @@ import (
 // asks for more.
 const (
 	defaultHistoryLimit = 10
-	maxHistoryLimit     = 200
+	maxHistoryLimit     = 100
 )
 
 // pastDeployment is a row of an environment's history.
@@ -70,7 +70,7 @@ func (d pastDeployment) Unmarked() []events.ArtifactView {
 // roll back to.
 func (b *environmentBody) readHistory(v *userRequest, defs *activeDefinitions) {
 	limit := defaultHistoryLimit
-	if v.URL.Query().Has("all") {
+	if b.Expanded = v.URL.Query().Has("all"); b.Expanded {
 		limit = maxHistoryLimit
 	}
 	completed := queryRequired[events.History](v, events.VerbEnvHistory, events.ReadHistory{Environment: b.Name, Limit: limit + 1}).Deployments

@@ -3,7 +3,9 @@ package console
 import (
 	"cmp"
 	"maps"
+	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
@@ -14,8 +16,9 @@ import (
 // environmentInfo combines an environment's status with its definition.
 type environmentInfo struct {
 	events.EnvironmentView
-	Service, Stage string                 // values of the service and stage labels
+	Service, Stage string                 // values of the service and stage labels, if it has both
 	Definition     *workflows.Environment // nil if the definition was deleted
+	Gaps           []versionGap           // how it compares with the environments that it follows
 }
 
 // environmentsBody is the data for the environments page. Environments with service
@@ -24,6 +27,19 @@ type environmentsBody struct {
 	Stages   []string
 	Services []serviceRow
 	Others   []environmentInfo
+
+	Query, Show     string // the text and the status to filter by
+	Filters         []environmentFilter
+	Total           int // number of environments, without filters
+	First, Last, Of int // positions of this page's environments among those that match
+	Previous, Next  string
+}
+
+// environmentFilter is a link that selects environments by status.
+type environmentFilter struct {
+	Label, To string
+	Count     int
+	Here      bool
 }
 
 // serviceRow is one service's row in the grid of environments.
@@ -32,39 +48,136 @@ type serviceRow struct {
 	Cells [][]environmentInfo // by stage; a service can have several environments in a stage
 }
 
+// environmentsPerPage is the size of a page, which ends with a complete service unless
+// that has more environments than this.
+const environmentsPerPage = 75
+
 func environmentsPage(v *userRequest) page {
-	list, defs := queryRequired[events.Environments](v, events.VerbEnvironments, nil), v.loadDefinitions()
-	b, cells := environmentsBody{}, map[string]map[string][]environmentInfo{}
-	for _, e := range list.Environments {
-		p := newEnvironmentInfo(e, defs)
-		if p.Service == "" || p.Stage == "" {
-			b.Others = append(b.Others, p)
+	all, defs := queryRequired[events.Environments](v, events.VerbEnvironments, events.ListEnvironments{Brief: true}).Environments, v.loadDefinitions()
+	if v.pageErr != nil {
+		return page{}
+	}
+	b := &environmentsBody{Query: strings.TrimSpace(v.FormValue("q")), Show: v.FormValue("show"), Total: len(all)}
+	order := defs.loadPipelineOrder()
+	number, _ := strconv.Atoi(v.FormValue("page")) // anything invalid selects the first page
+	shown := b.selectPage(b.filter(all, defs, order), number)
+	if len(shown) > 0 {
+		var names []string
+		for _, e := range shown {
+			names = append(names, e.Name)
+		}
+		for _, view := range queryRequired[events.Environments](v, events.VerbEnvironments, events.ListEnvironments{Names: strings.Join(names, ",")}).Environments {
+			if i := slices.Index(names, view.Name); i >= 0 {
+				shown[i].EnvironmentView = view
+				shown[i].loadGaps(v, order)
+			}
+		}
+	}
+	b.arrange(shown, order.stages)
+	return page{Name: "environments", Title: "Environments", Tab: "/environments", Command: "penstock environments", Body: b}
+}
+
+// filter returns the environments that match the filters, in display order, and counts
+// the matches of each status filter.
+func (b *environmentsBody) filter(all []events.EnvironmentView, defs *activeDefinitions, order *pipelineOrder) (matching []environmentInfo) {
+	live := make(map[string][]events.ArtifactView, len(all))
+	for _, e := range all {
+		live[e.Name] = e.Live
+	}
+	statuses := []struct {
+		name, label string
+		matches     func(e *events.EnvironmentView) bool
+	}{
+		{"", "All", func(*events.EnvironmentView) bool { return true }},
+		{"behind", "Behind or different", func(e *events.EnvironmentView) bool {
+			return slices.ContainsFunc(order.upstream[e.Name], func(other string) bool { return !sameArtifacts(e.Live, live[other]) })
+		}},
+		{"canary", "Canary", func(e *events.EnvironmentView) bool { return e.Canary != nil }},
+		{"held", "Held", func(e *events.EnvironmentView) bool { return len(e.Holds) > 0 }},
+	}
+	for _, s := range statuses {
+		b.Filters = append(b.Filters, environmentFilter{Label: s.label, To: environmentsPath(b.Query, s.name, 1), Here: s.name == b.Show})
+	}
+	query := strings.ToLower(b.Query)
+	for n := range all {
+		e := newEnvironmentInfo(all[n], defs)
+		if !strings.Contains(strings.ToLower(e.Name), query) && !strings.Contains(strings.ToLower(e.Service), query) {
 			continue
 		}
-		if cells[p.Service] == nil {
-			cells[p.Service] = map[string][]environmentInfo{}
-		}
-		cells[p.Service][p.Stage] = append(cells[p.Service][p.Stage], p)
-		if !slices.Contains(b.Stages, p.Stage) {
-			b.Stages = append(b.Stages, p.Stage)
+		for i, s := range statuses {
+			if s.matches(&all[n]) {
+				if b.Filters[i].Count++; s.name == b.Show {
+					matching = append(matching, e)
+				}
+			}
 		}
 	}
-	defs.sortStages(b.Stages)
-	for _, service := range slices.Sorted(maps.Keys(cells)) {
-		row := serviceRow{Name: service}
-		for _, stage := range b.Stages {
-			row.Cells = append(row.Cells, cells[service][stage])
+	slices.SortStableFunc(matching, func(a, b environmentInfo) int { // environments without a service come last
+		return cmp.Or(min(len(b.Service), 1)-min(len(a.Service), 1), strings.Compare(a.Service, b.Service))
+	})
+	return matching
+}
+
+// selectPage returns the page with the given number, or the nearest one, and sets the
+// links to its neighbors.
+func (b *environmentsBody) selectPage(all []environmentInfo, number int) []environmentInfo {
+	for n, start := 1, 0; ; n++ {
+		end := min(start+environmentsPerPage, len(all))
+		for cut := end; end < len(all) && cut > start; cut-- {
+			if all[cut].Service == "" || all[cut].Service != all[cut-1].Service {
+				end = cut
+				break
+			}
 		}
-		b.Services = append(b.Services, row)
+		if n < number && end < len(all) {
+			start = end
+			continue
+		}
+		if b.First, b.Last, b.Of = start+1, end, len(all); n > 1 {
+			b.Previous = environmentsPath(b.Query, b.Show, n-1)
+		}
+		if end < len(all) {
+			b.Next = environmentsPath(b.Query, b.Show, n+1)
+		}
+		return all[start:end]
 	}
-	return page{Name: "environments", Title: "Environments", Tab: "/environments", Command: "penstock environments", Body: b}
+}
+
+func environmentsPath(query, show string, page int) string {
+	values := url.Values{"q": {query}, "show": {show}, "page": {strconv.Itoa(page)}}
+	maps.DeleteFunc(values, func(name string, v []string) bool { return v[0] == "" || name == "page" && page == 1 })
+	return strings.TrimSuffix("/environments?"+values.Encode(), "?")
+}
+
+// arrange puts environments, which are sorted by service, into the grid and the list.
+func (b *environmentsBody) arrange(shown []environmentInfo, stageOrder []string) {
+	for _, e := range shown {
+		if e.Service != "" && !slices.Contains(b.Stages, e.Stage) {
+			b.Stages = append(b.Stages, e.Stage)
+		}
+	}
+	slices.SortStableFunc(b.Stages, func(x, y string) int { return slices.Index(stageOrder, x) - slices.Index(stageOrder, y) })
+	for _, e := range shown {
+		if e.Service == "" {
+			b.Others = append(b.Others, e)
+			continue
+		}
+		if n := len(b.Services); n == 0 || b.Services[n-1].Name != e.Service {
+			b.Services = append(b.Services, serviceRow{e.Service, make([][]environmentInfo, len(b.Stages))})
+		}
+		cell := &b.Services[len(b.Services)-1].Cells[slices.Index(b.Stages, e.Stage)]
+		*cell = append(*cell, e)
+	}
 }
 
 // newEnvironmentInfo looks up the definition and labels of e.
 func newEnvironmentInfo(e events.EnvironmentView, defs *activeDefinitions) environmentInfo {
-	p := environmentInfo{EnvironmentView: e, Definition: defs.Environments[e.Name]}
+	p, labels := environmentInfo{EnvironmentView: e, Definition: defs.Environments[e.Name]}, e.Labels
 	if p.Definition != nil {
-		p.Service, p.Stage = p.Definition.Metadata.Labels["service"], p.Definition.Metadata.Labels["stage"]
+		labels = p.Definition.Metadata.Labels
+	}
+	if labels["service"] != "" && labels["stage"] != "" {
+		p.Service, p.Stage = labels["service"], labels["stage"]
 	}
 	return p
 }
@@ -110,10 +223,6 @@ func (f *activeDefinitions) sortStages(stages []string) {
 	})
 }
 
-// Differences describes how the environment differs from the ones that it promotes
-// from.
-func (p environmentInfo) Differences() []string { return render.Differences(p.Behind) }
-
 // LiveVersion describes the live artifacts.
 func (p environmentInfo) LiveVersion() string { return render.Version(p.Live) }
 
@@ -143,3 +252,9 @@ func (p environmentInfo) Why() string {
 		return render.Closure(*c)
 	}
 }
+
+// maxCellReasonRunes limits the reason that a list of environments repeats for each.
+const maxCellReasonRunes = 120
+
+// ShortWhy is like Why, but fits a list.
+func (p environmentInfo) ShortWhy() string { return render.Truncate(p.Why(), maxCellReasonRunes) }

@@ -77,13 +77,16 @@ func TestEnvironment_ShowsHistoryAndRequirements(t *testing.T) {
 	t.Parallel()
 	w := httpGet(newTestConsole(fakeWithShopEnvironment(nil)), "marta's", "/environments/shop")
 	assertPageShows(t, w, "Drift detected: 1 of 2 instances healthy", "An earlier version is live", "A restart is due", "3 commits behind staging",
-		"Live", "fourth", "rollback", "Rolled back", "third", "li marked sha256:cccc as bad: loses orders", "Clear mark", "Replaced", "second", "2h", "/rollback?to=d2", "Mark as bad…",
-		"Frozen from 2026-12-18 to 2027-01-04: year end", "four eyes", "size(approvals) &gt; 1", "scanned", "policy all", "You can place and lift holds", "people.yaml:3")
+		"Live", "2026-12-01T13:00:00Z", "fourth", "rollback", "Rolled back", "third", "li marked sha256:cccc as bad: loses orders", "Clear mark", "Replaced", "second", "2h", "/rollback?to=d2", "Mark as bad…",
+		"Frozen from 2026-12-18 to 2027-01-04: year end", "four eyes", "size(approvals) &gt; 1", "scanned", "policy all", "You can place and release holds")
+	if strings.Contains(w.Body.String(), "people.yaml") {
+		t.Error("the page shows a path on the server")
+	}
 	if n := strings.Count(w.Body.String(), "/rollback?to="); n != 1 {
 		t.Errorf("%d rollbacks are offered, but the other versions are live or marked", n)
 	}
 	denied := httpGet(newTestConsole(fakeWithShopEnvironment(fakeService{events.VerbAccess: events.Access{Allowed: new(false), Why: "li may"}})), "marta's", "/environments/shop")
-	assertPageShows(t, denied, "You cannot place and lift holds", "li may")
+	assertPageShows(t, denied, "You cannot place and release holds")
 	if strings.Contains(denied.Body.String(), "<form method=\"post\" action=\"/environments") || strings.Contains(denied.Body.String(), "/rollback") {
 		t.Error("it offers what is not allowed")
 	}

@@ -19,7 +19,13 @@ type rollbackBody struct {
 	Summary []render.Row
 	Secrets []string // names of the secret inputs to enter
 	Problem string   // why there is no plan
+	Started string   // ID of the rollback's run, if it has started but a later action has failed
+	// MayUnlock is whether a finished run has kept the lock and the user can unlock it.
+	MayUnlock, Unlock bool
 }
+
+// Waits reports whether the rollback would have to wait before it deploys.
+func (b *rollbackBody) Waits() bool { return len(b.Plan.Approvals)+len(b.Plan.Blockers) > 0 }
 
 func rollbackPage(v *userRequest) page {
 	b := rollbackBody{Name: v.PathValue("name"), To: v.FormValue("to")}
@@ -27,10 +33,17 @@ func rollbackPage(v *userRequest) page {
 	if b.To != "" {
 		p.Command += " --to " + b.To
 	}
+	if v.Method == http.MethodPost && v.Form.Has(startedField) {
+		b.Started = v.Form.Get(startedField)
+		return p
+	}
 	var err error
 	if b.Plan, err = queryService[events.RollbackPlan](v, events.VerbEnvRollbackPlan, events.PlanRollback{Environment: b.Name, To: b.To}); err != nil {
 		b.Problem, p.status = err.Error(), httpStatusOf(err)
 		return p
+	}
+	if e, err := queryEnvironment(v, b.Name); err == nil { // the plan's blockers mention the lock in any case
+		b.MayUnlock, b.Unlock = e.Kept != "" && slices.Contains(e.May, "free"), v.FormValue("unlock") != ""
 	}
 	b.Summary = render.Rollback(&b.Plan)
 	b.Secrets = slices.Compact(slices.Sorted(slices.Values(slices.Concat(b.Plan.Secrets, v.PostForm["secrets"]))))
@@ -47,16 +60,44 @@ func rollBack(v *userRequest) (string, error) {
 	case req.Reason == "":
 		return "", httpErrorf(http.StatusUnprocessableEntity, "a rollback needs a reason")
 	}
-	return redeploy(v, events.VerbEnvRollback, req)
+	run, err := redeploy(v, events.VerbEnvRollback, req)
+	if err != nil {
+		return "", err
+	}
+	if err := unblockRollback(v, run, req); err != nil {
+		v.Form.Set(startedField, run)
+		return "", err
+	}
+	return "/runs/" + url.PathEscape(run), nil
+}
+
+// startedField is the form field in which rollBack passes its run to the page.
+const startedField = "started"
+
+// unblockRollback uses the emergency override and unlocks the environment, if the form
+// asks for that. It unlocks last, so that the rollback can get ahead of queued runs.
+func unblockRollback(v *userRequest, run string, req events.RollbackEnvironment) error {
+	if v.PostFormValue("override") != "" {
+		if _, err := v.callService(events.VerbBreakGlass, events.BreakGlass{ID: "override-" + run, Run: run, Environment: req.Environment, Reason: req.Reason}); err != nil {
+			return httpErrorf(httpStatusOf(err), "the emergency override failed: %v", err)
+		}
+	}
+	if v.PostFormValue("unlock") != "" {
+		if _, err := v.callService(events.VerbEnvFree, events.FreeEnvironment{ID: "unlock-" + run, Environment: req.Environment, Reason: req.Reason}); err != nil {
+			return httpErrorf(httpStatusOf(err), "the environment was not unlocked: %v", err)
+		}
+	}
+	return nil
 }
 
 func restartEnvironment(v *userRequest) (string, error) {
 	name := v.PathValue("name")
 	req := events.RestartEnvironment{ID: commandID(v), Environment: name, Reason: strings.TrimSpace(v.PostFormValue("reason")), Secrets: secretsFromForm(v.PostForm)}
-	return redeploy(v, events.VerbEnvRestart, req)
+	run, err := redeploy(v, events.VerbEnvRestart, req)
+	return "/runs/" + url.PathEscape(run), err
 }
 
-// redeploy requests a rollback or restart and returns the URL of its run.
+// redeploy requests a rollback or restart and returns the ID of its run.
 func redeploy(v *userRequest, verb string, req any) (string, error) {
 	answer, err := v.callService(verb, req)
 	promptForSecrets(v.PostForm, answer)
@@ -67,5 +108,5 @@ func redeploy(v *userRequest, verb string, req any) (string, error) {
 	if err := events.DecodeJSON(answer.Result, &started); err != nil {
 		return "", httpErrorf(http.StatusInternalServerError, "cannot decode the engine's response to %s: %v", verb, err)
 	}
-	return "/runs/" + url.PathEscape(started.Run.ID), nil
+	return started.Run.ID, nil
 }

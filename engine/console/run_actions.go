@@ -26,11 +26,11 @@ var runActions = []runAction{
 	{action: events.ActionRetry, Do: "retry", Name: "Retry", Icon: "undo",
 		Says: "Restarts this run from the selected state, with the workflow version that it started with. Approvals that no longer apply are requested again."},
 	{action: events.ActionBreakGlass, Do: "glass", Name: "Emergency override", Icon: "warn", Class: "no", Reason: true,
-		Says: "Lets this run bypass the environment's rules, deployment windows and holds. The override is recorded permanently, and another user must review it."},
+		Says: "Lets this run bypass the environment's rules, deployment windows and holds, but not its lock or the workflow's own approvals. The override is recorded permanently, and another user must review it."},
 	{action: events.ActionResume, Do: "resume", Name: "Resume", Icon: "play", Says: "Continues the run from where it was paused."},
 	{action: events.ActionPause, Do: "pause", Name: "Pause", Icon: "pause", Says: "No new tasks start until the run is resumed. Running tasks continue."},
-	{action: events.ActionCancel, Do: "cancel", Name: "Cancel", Icon: "x", Class: "no", Reason: true,
-		Says: "Ends the run and rolls back its unfinished changes to environments. This cannot be undone."},
+	{action: events.ActionCancel, Do: "cancel", Name: "Cancel run", Icon: "x", Class: "no", Reason: true,
+		Says: "Ends the run and rolls back its unfinished deployments, such as a canary. This cannot be undone."},
 }
 
 // availableActions returns the buttons for the actions that apply to a run,
@@ -76,9 +76,27 @@ func performRunAction(v *userRequest) (string, error) {
 		a, err = v.callService(events.VerbRetry, events.RetryRun{ID: id, Run: run, From: v.PostFormValue("from"), Reason: reason, Ask: true, Secrets: secretsFromForm(v.PostForm)})
 		promptForSecrets(v.PostForm, a)
 	case "glass":
-		_, err = v.callService(events.VerbBreakGlass, events.BreakGlass{ID: id, Run: run, Environment: v.PostFormValue("environment"), Reason: reason})
+		err = overrideRun(v, events.BreakGlass{ID: id, Run: run, Environment: v.PostFormValue("environment"), Reason: reason})
 	default:
 		err = httpErrorf(http.StatusBadRequest, "unknown action %q", do)
 	}
 	return "/runs/" + url.PathEscape(run), err
+}
+
+// overrideRun uses an emergency override, but only for an environment that the run is
+// waiting to enter. The engine would accept any environment.
+func overrideRun(v *userRequest, req events.BreakGlass) error {
+	r, err := queryService[events.RunView](v, events.VerbGet, events.GetRun{Run: req.Run})
+	if err != nil {
+		return err
+	}
+	isRepeated := slices.ContainsFunc(r.Glass, func(g events.GlassView) bool { return g.Environment == req.Environment })
+	if !slices.Contains(r.Overridable, req.Environment) && !isRepeated {
+		if denial := r.Denied[events.ActionBreakGlass]; denial != "" {
+			return httpErrorf(http.StatusForbidden, "%s", denial)
+		}
+		return httpErrorf(http.StatusConflict, "no override was used, because this run is not waiting for anything that you can override in %s", req.Environment)
+	}
+	_, err = v.callService(events.VerbBreakGlass, req)
+	return err
 }

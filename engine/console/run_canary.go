@@ -60,38 +60,14 @@ type canaryBody struct {
 
 func canaryPage(v *userRequest) page {
 	r := queryRequired[events.RunView](v, events.VerbGet, events.GetRun{Run: v.PathValue("run")})
-	metrics, err := loadCanaryMetrics(v, &r)
-	if v.pageErr == nil {
-		v.pageErr = err
+	if v.pageErr != nil {
+		return page{}
 	}
-	return page{Name: "canary", Title: "Canary metrics for " + r.Title, Tab: "/runs", Command: "penstock audit show " + r.ID, Run: r.ID, Body: canaryBody{r, metrics}}
-}
-
-// loadCanaryMetrics reads all samples from a run's records.
-func loadCanaryMetrics(v *userRequest, r *events.RunView) (all []*canaryMetric, err error) {
-	if !slices.ContainsFunc(r.Path, func(s events.Step) bool { return s.Kind == "deploy" || s.Kind == "release" }) {
-		return nil, nil
+	analysis, err := loadCanaryAnalysis(v, &r)
+	if v.pageErr = err; err != nil {
+		return page{}
 	}
-	for q := (events.GetRun{Run: r.ID}); ; {
-		part, err := queryService[events.Records](v, events.VerbRecords, q)
-		if err != nil {
-			return nil, err
-		}
-		for _, stored := range part.Records {
-			rec, err := record.Decode(stored.Record)
-			if err != nil {
-				return nil, err
-			}
-			all = appendSamples(all, rec)
-		}
-		if part.Next <= q.After {
-			for _, m := range all {
-				m.selectEstimates()
-			}
-			return all, nil
-		}
-		q.After = part.Next
-	}
+	return page{Name: "canary", Title: "Canary metrics for " + r.Title, Tab: "/runs", Command: "penstock audit show " + r.ID, Run: r.ID, Body: canaryBody{r, analysis.metrics}}
 }
 
 // appendSamples adds the samples in r to all. Entering a state again discards its
@@ -102,9 +78,7 @@ func appendSamples(all []*canaryMetric, r *record.Record) []*canaryMetric {
 		state, name := e.Data.State[:dot], strings.TrimPrefix(e.Data.State[dot:], ".")
 		switch {
 		case e.Type == events.StateEntered:
-			all = slices.DeleteFunc(all, func(m *canaryMetric) bool {
-				return m.State == e.Data.State || strings.HasPrefix(m.State, e.Data.State+".")
-			})
+			all = slices.DeleteFunc(all, func(m *canaryMetric) bool { return isWithinState(m.State, e.Data.State) })
 		case e.Type == events.TaskFinished && e.Data.Kind == "sample":
 			i := slices.IndexFunc(all, func(m *canaryMetric) bool { return m.State == state && m.Name == name })
 			if i < 0 {
@@ -114,6 +88,11 @@ func appendSamples(all []*canaryMetric, r *record.Record) []*canaryMetric {
 		}
 	}
 	return all
+}
+
+// isWithinState reports whether path is a state or one of its branches.
+func isWithinState(path, state string) bool {
+	return path == state || strings.HasPrefix(path, state+".")
 }
 
 func (m *canaryMetric) addSample(r *record.Record, h events.Happening) {
@@ -220,6 +199,14 @@ func parseFiniteFloat(v any) *float64 {
 		return nil
 	}
 	return &f
+}
+
+// maxListedSamples is how many samples the table of a metric lists.
+const maxListedSamples = 50
+
+// Recent returns the samples for the metric's table.
+func (m *canaryMetric) Recent() []metricSample {
+	return m.Samples[max(0, len(m.Samples)-maxListedSamples):]
 }
 
 // Last returns the formatted value of the latest sample.

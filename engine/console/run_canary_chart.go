@@ -26,6 +26,11 @@ type lineChart struct {
 	Left, Right            float64
 }
 
+// HasFailures reports whether the chart marks a sample as failed.
+func (c lineChart) HasFailures() bool {
+	return slices.ContainsFunc(c.Points, func(p chartPoint) bool { return p.Bad })
+}
+
 type chartPoint struct {
 	X, Y float64
 	Bad  bool
@@ -62,7 +67,7 @@ func (m *canaryMetric) Chart() lineChart {
 		c.Limit = svgPath([]chartPoint{{X: plotLeft, Y: y(*limit)}, {X: plotRight, Y: y(*limit)}})
 	}
 	var old, upper, lower []chartPoint
-	for _, s := range m.Samples {
+	for _, s := range thinSamples(m.Samples) {
 		x := plotLeft + (plotRight-plotLeft)*float64(s.At.Sub(first))/float64(max(lasted, 1))
 		if s.Baseline != nil {
 			old = append(old, chartPoint{X: x, Y: y(*s.Baseline)})
@@ -77,6 +82,24 @@ func (m *canaryMetric) Chart() lineChart {
 	slices.Reverse(lower)
 	c.Line, c.Old, c.Band = svgPath(c.Points), svgPath(old), svgPath(append(upper, lower...))
 	return c
+}
+
+// maxChartPoints is how many samples a chart draws.
+const maxChartPoints = 120
+
+// thinSamples returns at most maxChartPoints samples. Each stands for a few adjacent
+// ones, and is the last of them that failed, or else the last.
+func thinSamples(all []metricSample) (kept []metricSample) {
+	for group := range slices.Chunk(all, (len(all)+maxChartPoints-1)/maxChartPoints) {
+		chosen := group[len(group)-1]
+		for _, s := range group {
+			if s.Failed() {
+				chosen = s
+			}
+		}
+		kept = append(kept, chosen)
+	}
+	return kept
 }
 
 // axisRange returns round limits for the y-axis, and the distance between its ticks. It

@@ -51,7 +51,7 @@ func TestCanary_ChartsRecordedSamples(t *testing.T) {
 		var q events.GetRun
 		captureRequest(&q)(body)
 		return parts[min(q.After, 1)]
-	}, events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "shop", Holder: "r9", Open: true}}}}))
+	}, events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "shop", Holder: "r9", Open: true, Canary: &events.CanaryView{Run: "r9", Status: events.CanaryRunning}}}}}))
 	for _, path := range []string{"/runs/r9/canary", "/environments/shop"} {
 		w := httpGet(h, "marta's", path)
 		assertPageShows(t, w, "errors: 0.004", "value &lt; 0.01", "5 samples, of which 2 passed and 1 failed",

@@ -61,7 +61,11 @@ func (s *Service) selectEnvironments(req events.ListEnvironments) (names []strin
 	case !strings.Contains(name, "@") && (cat.Environments[name] != nil || s.o.Index.Environment(name) != nil):
 		names = []string{name}
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return cat.Called(name) <= req.Cursor })
+	wanted := slices.Sorted(strings.SplitSeq(req.Names, ","))
+	names = slices.DeleteFunc(names, func(name string) bool {
+		_, isWanted := slices.BinarySearch(wanted, cat.Called(name))
+		return cat.Called(name) <= req.Cursor || req.Names != "" && !isWanted
+	})
 	slices.SortFunc(names, func(a, b string) int { return strings.Compare(cat.Called(a), cat.Called(b)) })
 	if req.Limit > 0 && len(names) > req.Limit {
 		return names[:req.Limit], cat.Called(names[req.Limit-1])

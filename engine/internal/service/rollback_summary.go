@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/penstock-cd/penstock/engine/env"
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 )
 
@@ -81,7 +81,7 @@ func (s *Service) addBlockers(r *redeployment, cat *workflows.Catalog) error {
 	if door := now.DoorFor(r.spec, record.Priority{SkipWindows: plan.Expedited}); !door.Open {
 		text := fmt.Sprintf("%s is closed (%s)", plan.Environment, door.Reason)
 		if !door.Until.IsZero() {
-			text += " until " + door.Until.UTC().Format(time.RFC3339)
+			text += " until " + render.Clock{}.Time(door.Until)
 		}
 		byRollbacks := !slices.ContainsFunc(now.Holds, func(h env.Hold) bool { return !strings.HasPrefix(h.ID, record.RollbackHold) })
 		if len(now.Holds) > 0 && byRollbacks && r.start.Redeploy.Kind == events.KindRollback {
