@@ -108,6 +108,8 @@ type RollbackPlan struct {
 	MayOverride bool `json:"mayOverride,omitempty"`
 	// ApprovalsDespiteOverride are the approvals that an emergency override does not bypass.
 	ApprovalsDespiteOverride []PlannedApproval `json:"approvalsDespiteOverride,omitempty"`
+	// OwnApprovalSuffices is whether one approval by the caller completes approvalsDespiteOverride.
+	OwnApprovalSuffices bool `json:"ownApprovalSuffices,omitempty"`
 }
 
 // EnvironmentTask is a task other than a deployment that may have changed an environment.

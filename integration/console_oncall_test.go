@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -43,7 +44,7 @@ kind: Environment
 metadata: {name: pay-production, labels: {service: pay, stage: production}}
 spec:
   breakGlass: {roles: [oncall], reviewWithin: 24h}
-  require: [{name: release manager, expression: 'approvals.exists(a, "release-manager" in a.roles)'}]
+  require: [{name: release manager, expression: 'approvals.exists(a, "release-manager" in a.roles)', message: a release manager must approve}]
 ---
 apiVersion: penstock/v1
 kind: Workflow
@@ -53,7 +54,7 @@ spec:
   initial: build
   states:
     build: {task: build, with: {repository: '${{ inputs.repository }}', commit: '${{ inputs.commit }}', command: [cp, app, out], artifact: out}, next: staging}
-    staging: {deploy: {environment: shop-staging, strategy: recreate, artifact: '${{ build.digest }}'}, next: [{when: inputs.promote, to: production}, {to: done}]}
+    staging: {deploy: {environment: shop-staging, strategy: recreate, artifact: '${{ build.digest }}'}, transitions: [{when: outcome == "succeeded" && inputs.promote, to: production}, {when: outcome == "succeeded", to: done}]}
     production: {deploy: {environment: shop-production, strategy: recreate, artifact: '${{ build.digest }}'}, next: done}
     done: {final: succeeded}
 ---
@@ -115,7 +116,18 @@ func newOnCallFixture(t *testing.T) *onCallFixture {
 		fmt.Sprintf(canaryWorkflow, "search-abandoned", "1s", "value < 0.001", "{final: failed}"))}
 	var samples atomic.Int64
 	f.startScript("penstock worker --work-dir work --kinds build")
-	f.startWorker(map[string]workers.Handler{"deploy": workers.HandlerFunc(fakeDeploy), "sample": workers.HandlerFunc(func(context.Context, *workers.Job) events.Result {
+	var live sync.Map // the artifact that has all traffic, by environment
+	deploy := func(ctx context.Context, job *workers.Job) events.Result {
+		result := fakeDeploy(ctx, job)
+		if previous, ok := live.Load(job.Environment.Name); ok {
+			result.Outputs["previous"] = previous
+		}
+		if fmt.Sprint(job.With["weight"]) != "25" {
+			live.Store(job.Environment.Name, job.With["artifact"])
+		}
+		return result
+	}
+	f.startWorker(map[string]workers.Handler{"deploy": workers.HandlerFunc(deploy), "sample": workers.HandlerFunc(func(context.Context, *workers.Job) events.Result {
 		return events.Result{Outcome: events.Succeeded, Outputs: map[string]any{"value": 0.02 + 0.01*math.Sin(float64(samples.Add(1))), "baseline": 0.01}}
 	})})
 	return f
@@ -185,6 +197,15 @@ func (f *onCallFixture) holdReasons() string {
 	return strings.Join(reasons, ", ")
 }
 
+// doJob is like browserUser.doJob, and reports the fixture's failures to the subtest.
+func (f *onCallFixture) doJob(parent *testing.T, user *browserUser, name string, steps func(t *testing.T, j *consoleJob)) {
+	user.doJob(parent, name, func(t *testing.T, j *consoleJob) {
+		f.t = t
+		defer func() { f.t = parent }()
+		steps(t, j)
+	})
+}
+
 func (j *consoleJob) openEnvironment(name string) {
 	j.t.Helper()
 	j.clickNav("Environments")
@@ -201,10 +222,10 @@ func TestConsoleJobs_OnCall(t *testing.T) {
 	browser, f := newBrowser(t), newOnCallFixture(t)
 	url := f.credential(filepath.Join("data", engine.AdminFile)).HTTP
 	li, marta := f.newBrowserUser(browser, url, "li"), f.newBrowserUser(browser, url, "marta")
-	t.Run("compare", func(t *testing.T) { testCompareJob(t, f, marta) })
-	t.Run("rollback", func(t *testing.T) { testRollbackJob(t, f, li) })
-	t.Run("canary", func(t *testing.T) { testCanaryJob(t, f, li) })
-	t.Run("hold", func(t *testing.T) { testHoldJob(t, f, li) })
+	testCompareJob(t, f, marta)
+	testRollbackJob(t, f, li)
+	testCanaryJob(t, f, li)
+	testHoldJob(t, f, li)
 }
 
 func testCompareJob(t *testing.T, f *onCallFixture, marta *browserUser) {
@@ -214,7 +235,7 @@ func testCompareJob(t *testing.T, f *onCallFixture, marta *browserUser) {
 		f.runScript(fmt.Sprintf("penstock run shop --wait -i repository=%s -i commit=%s -i promote=%t", repo.Dir, commit, promote))
 	}
 	compare := func(name, summary string, details ...string) {
-		marta.doJob(t, name, func(t *testing.T, j *consoleJob) {
+		f.doJob(t, marta, name, func(t *testing.T, j *consoleJob) {
 			j.clickNav("Environments")
 			j.screenshot("environments-" + name)
 			j.clickText(".chips a", "Behind or different 1")
@@ -264,16 +285,16 @@ func testRollbackJob(t *testing.T, f *onCallFixture, li *browserUser) {
 		}
 		f.assertLive(t, "pay-production", good)
 	}
-	li.doJob(t, "with the override", func(t *testing.T, j *consoleJob) {
+	f.doJob(t, li, "with the override", func(t *testing.T, j *consoleJob) {
 		release()
 		j.openEnvironment("pay-production")
 		j.clickText(".title a", "Roll back")
 		j.fill("#reason", "payments fail")
 		j.screenshot("rollback")
-		j.clickText("button", "Roll back with emergency override")
+		j.clickText("button", "Approve and roll back with emergency override")
 		assertOverridden(t, j.currentRun())
 	})
-	li.doJob(t, "override a waiting rollback", func(t *testing.T, j *consoleJob) {
+	f.doJob(t, li, "override a waiting rollback", func(t *testing.T, j *consoleJob) {
 		bad := release()
 		j.openEnvironment("pay-production")
 		j.clickText(".title a", "Roll back")
@@ -293,6 +314,8 @@ func testRollbackJob(t *testing.T, f *onCallFixture, li *browserUser) {
 		j.clickText("summary", "Emergency override")
 		j.fill("#glass-reason", "payments fail")
 		j.click("button[value=glass]")
+		j.waitForText("Not rolled back yet") // the workflow's approval state still needs one approval, now from anyone
+		f.runScript("penstock approve --credential li.json " + run)
 		assertOverridden(t, run)
 	})
 }
@@ -305,7 +328,7 @@ func testCanaryJob(t *testing.T, f *onCallFixture, li *browserUser) {
 		{"inconclusive", "approval.requested", "Inconclusive canary: 25% of traffic", "Verdict: Inconclusive"},
 		{"abandoned", "run.finished", "Abandoned canary: 25% of traffic", "Verdict: Inconclusive"},
 	} {
-		li.doJob(t, c.name, func(t *testing.T, j *consoleJob) {
+		f.doJob(t, li, c.name, func(t *testing.T, j *consoleJob) {
 			run, _ := f.startVersion("search-" + c.name)
 			f.awaitRunEvent(run, c.event, 1)
 			j.clickNav("Environments")
@@ -336,7 +359,7 @@ func testCanaryJob(t *testing.T, f *onCallFixture, li *browserUser) {
 
 func testHoldJob(t *testing.T, f *onCallFixture, li *browserUser) {
 	f.runScript("penstock environments hold pay-production --reason audit")
-	li.doJob(t, "hold and release", func(t *testing.T, j *consoleJob) {
+	f.doJob(t, li, "hold and release", func(t *testing.T, j *consoleJob) {
 		j.clickNav("Environments")
 		j.clickText("a", "Hold or release")
 		j.fill("#reason", "outage")
@@ -362,6 +385,7 @@ func testHoldJob(t *testing.T, f *onCallFixture, li *browserUser) {
 }
 
 func TestHold_Group(t *testing.T) {
+	skipUnlessLong(t)
 	t.Parallel()
 	definitions := onCallDefinitions
 	for i := range 500 {
@@ -371,7 +395,7 @@ func TestHold_Group(t *testing.T) {
 	f.runScript("penstock auth user add ana --out ana.json")
 	check := func(command, holds string, wants ...string) string {
 		t.Helper()
-		out := f.runScript(command + " && echo exit 0 || echo exit $?")
+		out := f.runScript(strings.TrimSpace(command) + " && echo exit 0 || echo exit $?")
 		for _, want := range wants {
 			if !strings.Contains(out, want) {
 				t.Errorf("%s\ndoes not print %q:\n%s", command, want, out)

@@ -74,12 +74,17 @@ func rollBack(v *userRequest) (string, error) {
 // startedField is the form field in which rollBack passes its run to the page.
 const startedField = "started"
 
-// unblockRollback uses the emergency override and unlocks the environment, if the form
+// unblockRollback uses the emergency override, approves and unlocks, as far as the form
 // asks for that. It unlocks last, so that the rollback can get ahead of queued runs.
 func unblockRollback(v *userRequest, run string, req events.RollbackEnvironment) error {
 	if v.PostFormValue("override") != "" {
 		if _, err := v.callService(events.VerbBreakGlass, events.BreakGlass{ID: "override-" + run, Run: run, Environment: req.Environment, Reason: req.Reason}); err != nil {
 			return httpErrorf(httpStatusOf(err), "the emergency override failed: %v", err)
+		}
+	}
+	if v.PostFormValue("override") == "approve" {
+		if err := approveRollback(v, run, req.Reason); err != nil {
+			return httpErrorf(httpStatusOf(err), "the emergency override was used, but your approval failed: %v", err)
 		}
 	}
 	if v.PostFormValue("unlock") != "" {
@@ -88,6 +93,16 @@ func unblockRollback(v *userRequest, run string, req events.RollbackEnvironment)
 		}
 	}
 	return nil
+}
+
+// approveRollback gives the user's approval, if the rollback is waiting for one. The
+// user has reviewed its content as the plan.
+func approveRollback(v *userRequest, run, comment string) error {
+	r, err := queryService[events.RunView](v, events.VerbGet, events.GetRun{Run: run})
+	if i := slices.IndexFunc(r.Waiting, func(w events.WaitReason) bool { return w.What == events.WaitApproval }); i >= 0 {
+		_, err = v.callService(events.VerbDecide, events.Decide{ID: "approve-" + run, Run: run, Decision: events.Approve, Content: r.Waiting[i].Content, Comment: comment})
+	}
+	return err
 }
 
 func restartEnvironment(v *userRequest) (string, error) {

@@ -187,10 +187,19 @@ func previewOverride(d Definitions, s *State, start record.Input, now int64, pla
 	in.ID, in.Kind, in.Start = "override", record.InBreakGlass, nil
 	in.Glass = &events.BreakGlass{Run: s.ID, Environment: s.Redeploy.Environment, Reason: "preview"}
 	t := Step(d, s, 2, in, now)
-	if plan.MayOverride = t.Answer.Status == events.StatusApplied; plan.MayOverride && !plan.Expedited {
-		x := &step{ctx: context.Background(), d: d.For(t.State), s: t.State.clone(), now: now, dryRun: true, forQuery: true}
-		plan.ApprovalsDespiteOverride = x.pendingApprovals()
+	if plan.MayOverride = t.Answer.Status == events.StatusApplied; !plan.MayOverride || plan.Expedited {
+		return
 	}
+	pendingIn := func(s *State) []events.PlannedApproval {
+		return (&step{ctx: context.Background(), d: d.For(s), s: s.clone(), now: now, dryRun: true, forQuery: true}).pendingApprovals()
+	}
+	if plan.ApprovalsDespiteOverride = pendingIn(t.State); t.State.Open == nil {
+		return
+	}
+	in.ID, in.Kind, in.Glass = "approve", record.InDecide, nil
+	in.Decide = &events.Decide{Run: s.ID, Decision: events.Approve, Content: t.State.Open.Content}
+	t = Step(d, t.State, 3, in, now)
+	plan.OwnApprovalSuffices = t.Answer.Status == events.StatusApplied && len(pendingIn(t.State)) == 0
 }
 
 // pendingApprovals returns the approvals that a new rollback or restart will request.
