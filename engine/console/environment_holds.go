@@ -18,6 +18,7 @@ import (
 // Limits on the lists of the holds page.
 const (
 	maxListedHolds     = 50
+	maxListedSingles   = 5 // holds on one environment, which its own page also lists
 	maxNamesPerHold    = 12
 	maxPreviewedNames  = 1000
 	maxHoldReasonRunes = 500
@@ -73,7 +74,11 @@ func holdsPage(v *userRequest) page {
 		b.Placed = holds[i]
 	}
 	b.Released = v.FormValue("released") != "" && find(v.FormValue("released")) < 0
-	b.Holds, b.HoldCount = holds[:min(len(holds), maxListedHolds)], len(holds)
+	listed := min(len(holds), maxListedHolds)
+	if firstSingle := slices.IndexFunc(holds, func(h *activeHold) bool { return !h.IsGroup() }); firstSingle >= 0 {
+		listed = min(listed, firstSingle+maxListedSingles)
+	}
+	b.Holds, b.HoldCount = holds[:listed], len(holds)
 	for _, e := range all {
 		b.HeldCount += min(len(e.Holds), 1)
 	}

@@ -20,8 +20,8 @@ type rollbackBody struct {
 	Secrets []string // names of the secret inputs to enter
 	Problem string   // why there is no plan
 	Started string   // ID of the rollback's run, if it has started but a later action has failed
-	// MayUnlock is whether a finished run has kept the lock and the user can unlock it.
-	MayUnlock, Unlock bool
+	KeptBy  string   // the finished run that has kept the lock, if the user can unlock it
+	Unlock  bool
 }
 
 // Waits reports whether the rollback would have to wait before it deploys.
@@ -42,8 +42,8 @@ func rollbackPage(v *userRequest) page {
 		b.Problem, p.status = err.Error(), httpStatusOf(err)
 		return p
 	}
-	if e, err := queryEnvironment(v, b.Name); err == nil { // the plan's blockers mention the lock in any case
-		b.MayUnlock, b.Unlock = e.Kept != "" && slices.Contains(e.May, "free"), v.FormValue("unlock") != ""
+	if e, err := queryEnvironment(v, b.Name); err == nil && e.Kept != "" && slices.Contains(e.May, "free") { // the plan's blockers mention the lock in any case
+		b.KeptBy, b.Unlock = e.Holder, v.FormValue("unlock") != ""
 	}
 	b.Summary = render.Rollback(&b.Plan)
 	b.Secrets = slices.Compact(slices.Sorted(slices.Values(slices.Concat(b.Plan.Secrets, v.PostForm["secrets"]))))
@@ -87,8 +87,12 @@ func unblockRollback(v *userRequest, run string, req events.RollbackEnvironment)
 			return httpErrorf(httpStatusOf(err), "the emergency override was used, but your approval failed: %v", err)
 		}
 	}
-	if v.PostFormValue("unlock") != "" {
-		if _, err := v.callService(events.VerbEnvFree, events.FreeEnvironment{ID: "unlock-" + run, Environment: req.Environment, Reason: req.Reason}); err != nil {
+	if holder := v.PostFormValue("unlock"); holder != "" {
+		e, err := queryEnvironment(v, req.Environment)
+		if err == nil && e.Holder == holder { // never take the lock from a run that the page did not show
+			_, err = v.callService(events.VerbEnvFree, events.FreeEnvironment{ID: "unlock-" + run, Environment: req.Environment, Reason: req.Reason})
+		}
+		if err != nil {
 			return httpErrorf(httpStatusOf(err), "the environment was not unlocked: %v", err)
 		}
 	}
