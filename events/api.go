@@ -133,6 +133,8 @@ type ListRuns struct {
 	Environment string    `json:"environment,omitempty" validate:"max=200"` // only runs that have entered this environment or are waiting to
 	Text        string    `json:"text,omitempty" validate:"max=200"`        // only runs whose title, ID or commit contains this string, ignoring case
 	Since       time.Time `json:"since,omitzero"`                           // only runs that started at or after this time
+	Before      time.Time `json:"before,omitzero"`                          // only runs that started before this time
+	Batches     bool      `json:"batches,omitempty"`                        // if text is a commit hash, also list the runs that deploy that commit along with newer ones
 }
 
 // RunList is a page of runs.

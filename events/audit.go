@@ -8,6 +8,7 @@ import (
 // Verbs for auditors.
 const (
 	VerbAuditReport      = "audit.report"      // ReadReport → Report; covers the runs that the caller may read
+	VerbAuditDeployments = "audit.deployments" // SearchDeployments → FoundDeployments; covers the runs that the caller may read
 	VerbAuditDefinitions = "audit.definitions" // ReadDefinitionLog → DefinitionLog; requires read access to all runs
 	VerbShowDefinition   = "definition.show"   // ShowDefinition → ShownDefinition
 	VerbBackup           = "admin.backup"      // nothing → nothing; records that a full backup is being made; administrators
@@ -15,13 +16,37 @@ const (
 
 // ReadReport lists the changes to environments in a period.
 type ReadReport struct {
-	Environment string    `json:"environment,omitempty" validate:"max=200"` // only changes to this environment. If omitted, changes to all environments and tasks without an environment are listed
+	Environment string    `json:"environment,omitempty" validate:"max=200"` // only changes to this environment, or to those that match a pattern with *. If omitted, changes to all environments and tasks without an environment are listed
 	From        time.Time `json:"from,omitzero"`
 	To          time.Time `json:"to,omitzero"`     // end of the period, exclusive; defaults to now
 	After       uint64    `json:"after,omitempty"` // the value of next from the previous response
 	// Wait is how long the server may spend on a response, in milliseconds. It defaults
 	// to 3000 and is capped at 20000. A longer wait returns a larger page.
 	Wait int64 `json:"waitMs,omitempty" validate:"gte=0"`
+
+	Person string `json:"person,omitempty" validate:"max=200"` // only changes that this user approved, started, wrote or made
+}
+
+// SearchDeployments lists the deployments of many environments, newest first.
+type SearchDeployments struct {
+	Environment string    `json:"environment,omitempty" validate:"max=200"` // only this environment, or those that match a pattern with *
+	Person      string    `json:"person,omitempty" validate:"max=200"`      // only deployments that this user approved, started or wrote
+	From        time.Time `json:"from,omitzero"`                            // only deployments that started at or after this time
+	To          time.Time `json:"to,omitzero"`                              // only deployments that started before this time
+	Cursor      string    `json:"cursor,omitempty" validate:"max=300"`      // the value of next from the previous page
+}
+
+// FoundDeployments is a page of up to 50 deployments.
+type FoundDeployments struct {
+	Deployments []EnvironmentDeployment `json:"deployments"`
+	Next        string                  `json:"next,omitempty"`   // set if there are older deployments; pass it as cursor
+	Hidden      bool                    `json:"hidden,omitempty"` // whether deployments were omitted because the caller may not read their runs
+}
+
+// EnvironmentDeployment is a deployment with the name of its environment.
+type EnvironmentDeployment struct {
+	Environment string `json:"environment"`
+	DeploymentView
 }
 
 // Period parses the start and end of a period. Each is a time or a UTC date, and

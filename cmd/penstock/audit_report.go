@@ -8,7 +8,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -193,8 +192,8 @@ type tableChangeWriter struct {
 }
 
 func (l *tableChangeWriter) add(c events.Change) error {
-	l.t.addRow(l.app.formatTime(c.At), c.Environment, describeChangeKind(c), c.Run, shortCommit(c.Commit), strings.Join(c.Authors, ", "),
-		changeInitiator(c), formatDeciders(c.Approvals), formatTestCounts(c), cmp.Or(c.Result, pendingResult(c)), l.app.formatChangeNotes(c))
+	l.t.addRow(l.app.formatTime(c.At), c.Environment, sheet.ChangeKind(c), c.Run, shortCommit(c.Commit), strings.Join(c.Authors, ", "),
+		changeInitiator(c), sheet.Deciders(c.Approvals), formatTestCounts(c), sheet.ChangeResult(c), l.app.formatChangeNotes(c))
 	return nil
 }
 
@@ -208,36 +207,6 @@ func (l *tableChangeWriter) flush() error {
 	return nil
 }
 
-// pendingResult returns the text for the result column of a change that has no
-// result: "under way" if a run is making the change, or "" for a manual command.
-func pendingResult(c events.Change) string {
-	if c.Workflow == "" {
-		return ""
-	}
-	return "under way"
-}
-
-func describeChangeKind(c events.Change) string {
-	if c.Rollback {
-		return "rollback"
-	}
-	if c.Restart {
-		return "restart"
-	}
-	switch c.Kind {
-	case events.ChangeRelease:
-		return "release of flag " + c.Flag
-	case events.ChangeFlagOff:
-		return "flag " + c.Flag + " off"
-	case events.ChangeFlagOn:
-		return "flag " + c.Flag + " on"
-	}
-	if c.Flag != "" { // a hold was placed on a feature flag or removed from it
-		return c.Kind + " flag " + c.Flag
-	}
-	return c.Kind
-}
-
 // changeInitiator returns the user who started or retried the run, or who issued the
 // command.
 func changeInitiator(c events.Change) string {
@@ -245,15 +214,6 @@ func changeInitiator(c events.Change) string {
 		return c.Again.By
 	}
 	return cmp.Or(c.StartedBy, c.By)
-}
-
-// formatDeciders returns the users who made the decisions, with their roles.
-func formatDeciders(decisions []events.DecisionView) string {
-	var names []string
-	for _, d := range decisions {
-		names = append(names, joinWords(d.By, parenthesizeList("", sliceIfSet(strings.Join(d.Roles, ", ")))))
-	}
-	return strings.Join(names, "; ")
 }
 
 func formatTestCounts(c events.Change) string {
@@ -298,90 +258,16 @@ func (a *app) formatChangeNotes(c events.Change) string {
 // csvChangeWriter writes the changes as CSV.
 type csvChangeWriter struct{ w io.Writer }
 
-type csvColumn struct {
-	header string
-	cell   func(c events.Change) string
-}
-
-var changeCSVColumns = []csvColumn{
-	{"time", func(c events.Change) string { return formatCSVTime(&c.At) }},
-	{"ended", func(c events.Change) string { return formatCSVTime(c.EndedAt) }},
-	{"environment", func(c events.Change) string { return c.Environment }},
-	{"change", describeChangeKind},
-	{"result", func(c events.Change) string { return cmp.Or(c.Result, pendingResult(c)) }},
-	{"run", func(c events.Change) string { return c.Run }},
-	{"workflow", func(c events.Change) string { return c.Workflow }},
-	{"definition", func(c events.Change) string { return c.Definition }},
-	{"title", func(c events.Change) string { return c.Title }},
-	{"repository", func(c events.Change) string { return c.Repository }},
-	{"commit", func(c events.Change) string { return c.Commit }},
-	{"artifact", func(c events.Change) string { return c.Artifact }},
-	{"previous artifact", func(c events.Change) string { return c.Previous }},
-	{"authors", func(c events.Change) string { return strings.Join(c.Authors, sheet.Between) }},
-	{"started by", func(c events.Change) string { return c.StartedBy }},
-	{"started at", func(c events.Change) string { return formatCSVTime(c.StartedAt) }},
-	{"started via", func(c events.Change) string { return joinWords(c.Via, c.Parent, formatCause(c.Cause)) }},
-	{"begun again by", func(c events.Change) string {
-		if c.Again == nil {
-			return ""
-		}
-		return joinWords(c.Again.By, formatCSVTime(&c.Again.At), c.Again.Reason)
-	}},
-	{"approved by", func(c events.Change) string { return formatDecisionsCell(c.Approvals, false) }},
-	{"objections", func(c events.Change) string { return formatDecisionsCell(c.Objections, true) }},
-	{"tests passed", func(c events.Change) string { return testCountCell(c, func(t *events.Tests) int64 { return t.Passed }) }},
-	{"tests failed", func(c events.Change) string { return testCountCell(c, func(t *events.Tests) int64 { return t.Failed }) }},
-	{"tests skipped", func(c events.Change) string {
-		return testCountCell(c, func(t *events.Tests) int64 { return t.Skipped })
-	}},
-	{"rules that held", func(c events.Change) string { return formatRulesCell(c, true) }},
-	{"rules that did not", func(c events.Change) string { return formatRulesCell(c, false) }},
-	{"glass broken by", func(c events.Change) string {
-		return breakGlassCell(c, func(g *events.GlassView) string { return joinWords(g.By, formatCSVTime(&g.At)) })
-	}},
-	{"glass broken because", func(c events.Change) string {
-		return breakGlassCell(c, func(g *events.GlassView) string { return g.Reason })
-	}},
-	{"review until", func(c events.Change) string {
-		return breakGlassCell(c, func(g *events.GlassView) string { return formatCSVTime(g.ReviewBy) })
-	}},
-	{"reviewed by", func(c events.Change) string {
-		return breakGlassCell(c, func(g *events.GlassView) string {
-			return joinWords(g.ReviewedBy, formatCSVTime(g.ReviewedAt), g.Comment)
-		})
-	}},
-	{"by", func(c events.Change) string { return c.By }},
-	{"reason", func(c events.Change) string { return c.Reason }},
-	{"until", func(c events.Change) string { return formatCSVTime(c.Until) }},
-	{"tasks", func(c events.Change) string {
-		var names []string
-		for _, w := range c.Work {
-			names = append(names, joinWords(w.State, parenthesizeList("", []string{w.Kind + " on " + w.Worker}), w.Outcome))
-		}
-		return strings.Join(names, sheet.Between)
-	}},
-	{"outcome of the run", func(c events.Change) string { return c.Outcome }},
-	{"id", func(c events.Change) string { return c.ID }},
-}
-
 func newCSVChangeWriter(w io.Writer, bom bool) *csvChangeWriter {
 	if bom {
 		io.WriteString(w, "\ufeff") // if this write fails, so does the next call to add, which reports the error
 	}
-	head := make([]string, len(changeCSVColumns))
-	for i, c := range changeCSVColumns {
-		head[i] = c.header
-	}
-	sheet.Write(w, head) // if this write fails, so does the next call to add, which reports the error
+	sheet.Write(w, sheet.ChangeHeader()) // if this write fails, so does the next call to add, which reports the error
 	return &csvChangeWriter{w}
 }
 
 func (s *csvChangeWriter) add(c events.Change) error {
-	row := make([]string, len(changeCSVColumns))
-	for i, column := range changeCSVColumns {
-		row[i] = oneLine(column.cell(c))
-	}
-	return sheet.Write(s.w, row)
+	return sheet.Write(s.w, sheet.ChangeRow(c))
 }
 
 func (s *csvChangeWriter) flush() error { return nil }
@@ -392,40 +278,4 @@ func formatCSVTime(t *time.Time) string {
 		return ""
 	}
 	return t.UTC().Format(time.RFC3339)
-}
-
-func formatDecisionsCell(list []events.DecisionView, withDecision bool) string {
-	var items []string
-	for _, d := range list {
-		word := ""
-		if withDecision {
-			word = d.Decision
-		}
-		items = append(items, joinWords(formatDeciders([]events.DecisionView{d}), word, formatCSVTime(&d.At), d.Comment))
-	}
-	return strings.Join(items, sheet.Between)
-}
-
-func breakGlassCell(c events.Change, of func(*events.GlassView) string) string {
-	if c.Glass == nil {
-		return ""
-	}
-	return of(c.Glass)
-}
-
-func testCountCell(c events.Change, of func(*events.Tests) int64) string {
-	if c.Tests == nil {
-		return ""
-	}
-	return strconv.FormatInt(of(c.Tests), 10)
-}
-
-func formatRulesCell(c events.Change, passed bool) string {
-	var items []string
-	for _, r := range c.Rules {
-		if r.Held == passed {
-			items = append(items, joinWords(r.Of, quoteIfSet(r.Name), shortDigest(r.Definition)))
-		}
-	}
-	return strings.Join(items, sheet.Between)
 }

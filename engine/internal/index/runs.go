@@ -252,7 +252,7 @@ func (x *runs) list(rows []uint32, q events.ListRuns, may func(workflow string) 
 		if !q.Since.IsZero() && r.at() < q.Since.UnixMilli() {
 			break
 		}
-		if access[r.workflow] == denied || !wanted(x.phases.values[r.phase]) {
+		if !q.Before.IsZero() && r.at() >= q.Before.UnixMilli() || access[r.workflow] == denied || !wanted(x.phases.values[r.phase]) {
 			continue
 		}
 		if name := x.workflows.values[r.workflow]; access[r.workflow] != allowed && (q.Workflow != "" && q.Workflow != name || !may(name)) {

@@ -31,7 +31,7 @@ func (s *Service) reportChanges(ctx context.Context, who Principal, req events.R
 	}
 	r := &reportBuilder{s: s, req: req, mayRead: s.runReadFilter(who), maxBytes: int(min(2<<20, s.o.Broker.Engine.MaxPayload()/2)), deadline: time.Now().Add(cmp.Or(clampLongPoll(req.Wait), pageTimeBudget)),
 		openRuns: s.reportOpenRuns.take(req.After), fullRuns: map[string]*changes.Run{}, reportedCount: map[string]int{}, out: events.Report{Changes: []events.Change{}}}
-	if req.Environment != "" && (req.After == 0 || req.After >= environmentCursor) {
+	if isExactName(req.Environment) && (req.After == 0 || req.After >= environmentCursor) {
 		if done, err := r.buildEnvironmentPage(ctx); done || err != nil {
 			return &r.out, err
 		}
@@ -334,13 +334,30 @@ func (r *reportBuilder) addEnvironmentCommand(at time.Time, data []byte) error {
 	return r.addIfMatching(c)
 }
 
+// participants returns the users who approved, started, wrote or made a change.
+func participants(c events.Change) []string {
+	names := append([]string{c.By, c.StartedBy}, c.Authors...)
+	for _, d := range c.Approvals {
+		names = append(names, d.By)
+	}
+	if c.Again != nil {
+		names = append(names, c.Again.By)
+	}
+	if c.Glass != nil {
+		names = append(names, c.Glass.By)
+	}
+	return names
+}
+
 // addIfMatching adds a change if it matches the request's filters.
 func (r *reportBuilder) addIfMatching(c events.Change) error {
 	switch {
-	case r.req.Environment != "" && c.Environment != r.req.Environment, c.At.Before(r.req.From), !r.req.To.IsZero() && !c.At.Before(r.req.To):
+	case !r.s.matchesEnvironment(r.req.Environment, c.Environment), c.At.Before(r.req.From), !r.req.To.IsZero() && !c.At.Before(r.req.To):
 		return nil
 	case c.Workflow != "" && !r.mayRead(c.Workflow):
 		r.out.Hidden++
+		return nil
+	case r.req.Person != "" && !slices.ContainsFunc(participants(c), r.s.personFilter(r.req.Person)):
 		return nil
 	}
 	c.Environment = r.s.displayName(c.Environment)

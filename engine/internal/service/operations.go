@@ -109,6 +109,7 @@ var Operations = []Operation{
 			Answered: object{"run": exampleID, "changes": []any{object{"environment": "production", "repository": "https://git.acme.example/shop.git",
 				"deployed": "8d1c0b2", "commit": "4f3f3a4", "total": 1, "complete": true, "commits": []any{object{"commit": "4f3f3a4", "subject": "Round totals to the cent", "author": "ana"}}}}}},
 	}},
+	{Verb: events.VerbCommitStatus, contract: handledBy((*Service).getCommitStatus), Reads: true},
 	{Verb: events.VerbDecide, contract: handledBy((*Service).decideApproval), HTTP: []Route{
 		{ID: "approve-run", Path: "POST /v1/runs/{run}/approve", Summary: "Approve",
 			About:  "Approves the open approval of a run. The content field identifies what the user reviewed, so that nothing else is approved. A denial, such as for an author of the change, is recorded with its reason.",
@@ -229,6 +230,7 @@ var Operations = []Operation{
 			Fields:   "environment from to after",
 			Answered: object{"changes": []any{exampleChange}, "next": 1042}},
 	}},
+	{Verb: events.VerbAuditDeployments, contract: handledBy((*Service).searchDeployments), Reads: true},
 	{Verb: events.VerbAuditLog, contract: handledBy((*Service).readAuditLog), Reads: true, All: true, HTTP: []Route{
 		{ID: "read-audit-log", Path: "GET /v1/audit/log", Summary: "Read the audit log",
 			About:    "Returns a page of the audit log, oldest first: holds, unlocks, backups, applied definitions, credential changes and denied requests.",

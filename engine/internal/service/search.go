@@ -30,6 +30,9 @@ func (s *Service) searchRuns(ctx context.Context, who Principal, req events.List
 	matchesTerms := s.newTermsFilter(req)
 	matches, reads, until := s.newRunFilter(ctx, who, req, matchesTerms), s.runReadFilter(who), time.Now().Add(searchTimeBudget)
 	needle := strings.ToLower(req.Text)
+	if searchesBatches(req) {
+		needle = abbreviateCommit(needle)
+	}
 	if req.Environment != "" {
 		needle = environmentTerm(req.Environment)
 	}
@@ -117,17 +120,62 @@ type searchTerms struct {
 	recordCount int64
 	users       []string
 	text        string // lowercase
-	indexed     string // text, followed by a term for each environment of the run
+	batch       string // see batchTerms
+	indexed     string // text and batch, followed by a term for each environment of the run
 }
 
 func searchTermsOf(v events.RunView, st *run.State) searchTerms {
 	commit, _ := st.Inputs["commit"].(string)
 	text := strings.ToLower(strings.Join([]string{v.Title, v.ID, st.Source.Commit, commit}, "\n"))
-	indexed := text
+	batch := batchTerms(st)
+	indexed := text + batch
 	for _, name := range st.ConcernedEnvironments() {
 		indexed += environmentTerm(name)
 	}
-	return searchTerms{v.Records, append([]string{v.RequestedBy}, v.Authors...), indexed[:len(text)], indexed}
+	return searchTerms{v.Records, append([]string{v.RequestedBy}, v.Authors...), indexed[:len(text)], indexed[len(text):][:len(batch)], indexed}
+}
+
+func searchesBatches(req events.ListRuns) bool {
+	return req.Batches && commitHashPattern.MatchString(strings.ToLower(req.Text))
+}
+
+const (
+	batchSeparator  = "\x01"
+	maxBatchCommits = 64 // per built commit; bounds the size of the index
+)
+
+// batchTerms returns the abbreviated commits that a run deploys in addition to those that
+// it built, each after batchSeparator.
+func batchTerms(st *run.State) string {
+	var terms strings.Builder
+	for commit, ancestry := range st.Ancestry {
+		n := min(batchSize(st, commit, ancestry), maxBatchCommits, len(ancestry.Ancestors)/events.AncestorDigits)
+		for i := range n {
+			terms.WriteString(batchSeparator + ancestry.Ancestors[i*events.AncestorDigits:][:events.AncestorDigits])
+		}
+	}
+	return terms.String()
+}
+
+// batchSize returns how many ancestors of a built commit may be new to an environment.
+func batchSize(st *run.State, commit string, ancestry events.CommitAncestry) (n int) {
+	if len(st.Ran) == 0 {
+		return maxBatchCommits
+	}
+	for _, live := range st.Ran {
+		if live.Commit == commit || ancestry.Behind[live.Commit] > 0 {
+			continue
+		}
+		position := ancestorIndex(ancestry.Ancestors, live.Commit)
+		if position < 0 {
+			return maxBatchCommits
+		}
+		n = max(n, position)
+		if ahead := ancestry.Ahead[live.Commit]; ahead-1 > position { // a merge added commits that are older than the live one
+			return maxBatchCommits
+		}
+	}
+	return n
 }
 
 // environmentTerm returns the text by which the runs of an environment are indexed.
@@ -137,8 +185,9 @@ func environmentTerm(name string) string { return "\x00" + name + "\x00" }
 // request.
 func (s *Service) newTermsFilter(req events.ListRuns) func(searchTerms) bool {
 	names, text := append(s.o.Definitions.Current().NamesOf(req.By), req.By), strings.ToLower(req.Text)
+	batches, term := searchesBatches(req), batchSeparator+abbreviateCommit(text)
 	return func(t searchTerms) bool {
-		return strings.Contains(t.text, text) &&
+		return (strings.Contains(t.text, text) || batches && strings.Contains(t.batch, term)) &&
 			(req.By == "" || slices.ContainsFunc(t.users, func(by string) bool { return slices.Contains(names, by) }))
 	}
 }
