@@ -28,12 +28,17 @@ var benchmarkedPages = []struct{ name, path, want string }{
 	{"runs", "/runs", "Older runs"},
 	{"runs-by-text", "/runs?text=COMMIT", "Succeeded"},
 	{"runs-by-user", "/runs?by=nobody", "runs match"},
+	{"runs-by-date", "/runs?to=2000-01-01", "No runs match"},
 	{"start", "/runs/new", "service0"},
 	{"start-form", "/runs/new?workflow=service0", "commit"},
 	{"search", "/jump?q=service49", "service49-staging"},
+	{"commit", "/commits/COMMIT", "service0-production"},
 	{"flags", "/flags", "service0-feature"},
 	{"flag", "/flags/service0-feature", "service0-staging"},
 	{"flag-everywhere", "/flags/service0-feature?environment=*", "service0-production"},
+	{"audit", "/audit/deployments", "Older deployments"},
+	{"audit-by-environment", "/audit/deployments?environment=service7-production&from=2000-01-01", "service7-production"},
+	{"audit-by-person", "/audit/deployments?person=nobody", "No deployments match"},
 	{"audit-log", "/audit", "signed in"},
 	{"audit-definitions", "/audit/definitions", "definitions"},
 	{"workflows", "/workflows", "service0"},
@@ -71,6 +76,14 @@ func BenchmarkConsole(b *testing.B) {
 		return cpu, len(page)
 	}
 	placeholders := strings.NewReplacer("WAITING", c.WaitingRun, "FINISHED", c.FinishedRun, "COMMIT", c.Commit)
+	// After a start, the first requests fill the search index and the cache of DORA metrics.
+	for path, unfinished := range map[string]string{"/runs?text=nothing": "Older runs", "/measures": "not counted yet"} {
+		for page := unfinished; strings.Contains(page, unfinished); {
+			if _, page, err = c.Get(b.Context(), path); err != nil {
+				b.Fatal(err)
+			}
+		}
+	}
 	for _, p := range benchmarkedPages {
 		b.Run(p.name, func(b *testing.B) {
 			path := placeholders.Replace(p.path)

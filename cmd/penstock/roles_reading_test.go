@@ -140,6 +140,8 @@ var readRequests = []apiRequest{
 	{"audit.log", `{}`, "GET /v1/audit/log", "", "", "", "", requiresAction("run.read")},
 	{"audit.export", `{"run":"none"}`, "", "", "", "", "", requiresAction("run.read")},
 	{"audit.verify", `{"partition":7}`, "", "", "", "", "", requiresAction("run.read")},
+	{"audit.deployments", `{"environment":"payroll-production"}`, "", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
+	{"commit.status", `{"commit":"0123abc"}`, "", "", "", "", "", enforcedWithOwner(hasAnyPermission)},
 	{"audit.report", `{"environment":"payroll-production","to":"BUILT"}`, "GET /v1/audit/report?environment=payroll-production&to=BUILT", "", "payroll", "", `"workflow":"payroll"`, canReadRun},
 	{"", "", "GET /metrics", "", "", "", "penstock_ready", func(*testCaller, resource) bool { return true }},
 }

@@ -2,13 +2,11 @@ package console
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
 	"html/template"
 	"io"
-	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -18,7 +16,6 @@ import (
 
 	"github.com/penstock-cd/penstock/engine/internal/service"
 	"github.com/penstock-cd/penstock/events"
-	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/events/sheet"
 )
 
@@ -46,24 +43,21 @@ func (f auditFilter) toRequest(from, to time.Time) events.ReadAudit {
 // auditEntry is an audit log entry with its display text.
 type auditEntry struct {
 	events.AuditEntry
-	Did, About string
-	First      bool // first entry of its audit log message; it gets the sequence number as its anchor
+	Did, About, Client string
+	First              bool // first entry of its audit log message; it gets the sequence number as its anchor
 }
 
 // Limits of the audit log page. The log is read oldest first, so the default period
 // is only the last month to keep the page fast.
 const (
-	maxAuditEntries  = 500
+	maxAuditEntries  = 200
 	defaultAuditDays = 30
 )
 
 func parseAuditFilter(v *userRequest) (f auditFilter, from, to time.Time) {
 	q := v.URL.Query()
 	f = auditFilter{strings.TrimSpace(q.Get("environment")), strings.TrimSpace(q.Get("by")), strings.TrimSpace(q.Get("kind")), q.Get("from"), q.Get("to"), q.Has("weaker"), ""}
-	from, to, err := events.Period(f.From, f.To)
-	if err != nil {
-		v.abortPage(http.StatusUnprocessableEntity, "%v", err)
-	}
+	from, to = v.parsePeriod()
 	if from.IsZero() {
 		end := time.Now().UTC()
 		if !to.IsZero() {
@@ -85,14 +79,14 @@ func auditLogPage(v *userRequest) page {
 		b.Denied, v.pageErr = v.pageErr.Error(), nil
 	}
 	b.Reviews = queryRequired[events.Reviews](v, events.VerbReviews, events.ListReviews{}).Reviews
-	return page{Name: "audit", Title: "Audit", Tab: "/audit", Command: "penstock audit log", Body: b}
+	return page{Name: "audit", Title: "Audit log", Tab: auditTab, Command: "penstock audit log", Body: b}
 }
 
 // loadEntries loads the newest maxAuditEntries entries that match q.
 func (b *auditBody) loadEntries(v *userRequest, q events.ReadAudit) {
 	forEachAuditPage(v, q, func(part []events.AuditEntry) {
 		for _, e := range part {
-			b.Entries = append(b.Entries, auditEntry{e, describeAuditAction(e), formatAuditFields(e), false})
+			b.Entries = append(b.Entries, auditEntry{e, describeAuditAction(e), formatAuditFields(e), auditClients[e.Via], false})
 		}
 		if n := len(b.Entries); n > maxAuditEntries {
 			b.Entries, b.More = b.Entries[n-maxAuditEntries:], true
@@ -113,94 +107,6 @@ func forEachAuditPage(v *userRequest, q events.ReadAudit, fn func([]events.Audit
 	}
 }
 
-// auditActionText maps a request verb to its past-tense description. Other verbs are
-// shown unchanged.
-var auditActionText = map[string]string{
-	events.VerbApply:       "changed definitions",
-	events.VerbOwner:       "set the installation's owner",
-	events.VerbAuthAdd:     "created a credential",
-	events.VerbAuthRenew:   "renewed a credential",
-	events.VerbAuthRevoke:  "revoked a credential",
-	events.VerbEnvHold:     "placed a hold",
-	events.VerbEnvUnhold:   "removed a hold",
-	events.VerbEnvFree:     "unlocked an environment",
-	events.VerbFlagOff:     "turned off a flag",
-	events.VerbFlagOn:      "turned on a flag",
-	events.VerbBreakGlass:  "used an emergency override",
-	events.VerbReview:      "reviewed an emergency override",
-	events.VerbBackup:      "created a backup",
-	events.VerbExport:      "exported a run's evidence",
-	events.VerbAuditLog:    "read the audit log",
-	events.VerbAuditReport: "read the audit report",
-	events.VerbClockAccept: "accepted a clock change",
-	events.VerbEndSession:  "ended a session",
-	events.VerbSignInLink:  "created a sign-in link",
-	"session.begin":        "signed in",
-}
-
-func describeAuditAction(e events.AuditEntry) string {
-	switch {
-	case e.Kind == "epoch":
-		return "resumed a partition after data loss"
-	case e.Kind == "loss":
-		return "detected data loss"
-	case e.Code == events.CodeDenied:
-		return "was denied " + e.Verb
-	case e.Status != events.StatusApplied && e.Status != events.StatusAlready:
-		return "made a rejected " + e.Verb + " request"
-	}
-	return cmp.Or(auditActionText[e.Verb], e.Verb)
-}
-
-// formatAuditFields formats the fields of a JSON request for display, omitting IDs
-// and digests.
-func formatAuditFields(e events.AuditEntry) string {
-	var fields map[string]any
-	if json.Unmarshal([]byte(e.What), &fields) != nil {
-		return e.What
-	}
-	if note, ok := service.DecodeApplyNote(e.What); ok && e.Verb == events.VerbApply && fields != nil {
-		setNotedDocuments(fields, note)
-	}
-	var parts []string
-	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		switch value := fields[name].(type) {
-		case string:
-			if name != "id" && name != "digest" && name != "catalog" {
-				parts = append(parts, name+": "+value)
-			}
-		case []any:
-			var items []string
-			for _, item := range value {
-				if text, ok := item.(string); ok {
-					items = append(items, text)
-				}
-			}
-			parts = append(parts, name+": "+strings.Join(items, ", "))
-		}
-	}
-	return strings.Join(parts, " · ")
-}
-
-// setNotedDocuments replaces the document lists in the fields of an audit log entry
-// with the names of the changed and removed definitions.
-func setNotedDocuments(fields map[string]any, note service.ApplyNote) {
-	for _, name := range []string{"changed", "removed", "documents"} {
-		delete(fields, name)
-	}
-	for _, d := range note.Documents {
-		name := "changed"
-		if d.Removed {
-			name = "removed"
-		}
-		listed, _ := fields[name].([]any)
-		fields[name] = append(listed, d.Path())
-	}
-	if note.Omitted > 0 {
-		fields["omitted"] = render.Count(note.Omitted, "more definition")
-	}
-}
-
 // reviewOverride records the user's review of an emergency override.
 func reviewOverride(v *userRequest) (string, error) {
 	r := events.ReviewRun{ID: commandID(v), Run: v.PostFormValue("run"), Environment: v.PostFormValue("environment"), Comment: strings.TrimSpace(v.PostFormValue("comment"))}
@@ -213,15 +119,45 @@ func reviewOverride(v *userRequest) (string, error) {
 
 // definitionLogBody is the data for the definition changes page.
 type definitionLogBody struct {
-	Changes []events.DefinitionChange // newest first
+	Changes []events.DefinitionChange
+	Rows    []definitionChangeRow // one page of the changes, newest first
+	Pager   listPager
 	Asked   auditFilter
 	Name    string
+}
+
+// Limits of the definition changes page.
+const (
+	definitionChangesPerPage = 20
+	maxLinesPerChange        = 15
+)
+
+// definitionChangeRow is a change with only its first definitions and effects.
+type definitionChangeRow struct {
+	events.DefinitionChange
+	Total, Effects int // the full numbers of definitions and effects
+	OmittedWeaker  int // number of omitted effects that weaken controls
+}
+
+func newDefinitionChangeRow(c events.DefinitionChange) definitionChangeRow {
+	row := definitionChangeRow{DefinitionChange: c, Total: len(c.Definitions), Effects: len(c.Meaning)}
+	row.Definitions, row.Meaning = c.Definitions[:min(row.Total, maxLinesPerChange)], c.Meaning[:min(row.Effects, maxLinesPerChange)]
+	for _, m := range c.Meaning[len(row.Meaning):] {
+		if m.Weaker {
+			row.OmittedWeaker++
+		}
+	}
+	return row
 }
 
 func definitionLogPage(v *userRequest) page {
 	b := loadDefinitionChanges(v)
 	slices.Reverse(b.Changes)
-	return page{Name: "audit_definitions", Title: "Definition changes", Tab: "/audit", Command: "penstock audit definitions", Body: b}
+	b.Changes, b.Pager = paginate(v, b.Changes, definitionChangesPerPage, nil)
+	for _, c := range b.Changes {
+		b.Rows = append(b.Rows, newDefinitionChangeRow(c))
+	}
+	return page{Name: "audit_definitions", Title: "Definition changes", Tab: auditTab, Command: "penstock audit definitions", Body: b}
 }
 
 // loadDefinitionChanges loads all definition changes that match the URL's filters,
@@ -250,8 +186,12 @@ func (c *console) sheet(pattern, file string, write func(*userRequest, io.Writer
 			c.writePage(w, v.user.Name, v.errorPageWithSuggestion(v.pageErr))
 			return
 		}
+		name := file
+		if v.partialExport {
+			name = "partial-" + file
+		}
 		w.Header().Set("Content-Type", "text/csv; charset=utf-8")
-		w.Header().Set("Content-Disposition", "attachment; filename="+strconv.Quote(file))
+		w.Header().Set("Content-Disposition", "attachment; filename="+strconv.Quote(name))
 		_, _ = w.Write(b.Bytes()) // fails only if the client has disconnected
 	}))
 }

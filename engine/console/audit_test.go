@@ -20,7 +20,7 @@ func TestAuditLog_ListsNewestFirst(t *testing.T) {
 		{Seq: 2, By: "ana", Verb: events.VerbEnvHold, Status: events.StatusError, Code: events.CodeDenied, Reason: "li may", Count: 3}}}
 	h := newTestConsole(fakeService{events.VerbAuditLog: func(body []byte) any { captureRequest(&q)(body); return log }})
 	w := httpGet(h, "marta's", "/audit?environment=shop&by=ana&from=2026-10-01&to=2026-10-31")
-	assertPageShows(t, w, "No verification has been run", "ana", "was denied environment.hold, 3 times", "li may", "admin", "created a credential", "kind: user · name: ana")
+	assertPageShows(t, w, "No verification has been run", "ana", "was denied permission to place a hold, 3 times", "li may", "admin", "created a credential", "Name: ana · Type: user")
 	if q.Environment != "shop" || q.By != "ana" || !q.From.Equal(time.Date(2026, 10, 1, 0, 0, 0, 0, time.UTC)) || !q.To.Equal(time.Date(2026, 11, 1, 0, 0, 0, 0, time.UTC)) {
 		t.Errorf("asked for %+v", q)
 	}
@@ -30,7 +30,7 @@ func TestAuditLog_ListsNewestFirst(t *testing.T) {
 }
 
 func TestFormatAuditFields_NamesDefinitions(t *testing.T) {
-	const want = "changed: Workflow/release · omitted: 12 more definitions · removed: Environment/test"
+	const want = "Changed: Workflow/release · Removed: Environment/test · Not listed: 12 more definitions"
 	for _, note := range []string{
 		`{"changed":["Workflow/release sha256:aa","and 12 more"],"removed":["Environment/test sha256:bb"]}`,
 		`{"documents":[{"kind":"Workflow","name":"release"},{"kind":"Environment","name":"test","removed":true}],"omitted":12}`,

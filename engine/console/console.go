@@ -107,6 +107,7 @@ func (c *console) registerRoutes() {
 	c.page("GET /runs/new", startPage)
 	c.page("GET /runs/{run}/canary", canaryPage)
 	c.handleForm("POST /runs/new", "start", startPage, startRun)
+	c.page("GET /commits/{commit}", commitPage)
 	c.registerSearch()
 	c.page("GET /environments", environmentsPage)
 	c.page("GET /environments/{name}", environmentPage)
@@ -125,7 +126,9 @@ func (c *console) registerRoutes() {
 	c.page("GET /definitions/{kind}/{name}", definitionPage)
 	c.page("GET /server", serverPage)
 	c.page("GET /audit", auditLogPage)
+	c.page("GET /audit/deployments", deploymentAuditPage)
 	c.page("GET /audit/definitions", definitionLogPage)
+	c.sheet("GET /audit/report.csv", "changes.csv", writeReportCSV)
 	c.sheet("GET /audit.csv", "audit.csv", writeAuditCSV)
 	c.sheet("GET /audit/definitions.csv", "definitions.csv", writeDefinitionsCSV)
 	c.page("GET /me", profilePage)
@@ -169,9 +172,10 @@ func hashFiles(files fs.FS) string {
 // userRequest is an HTTP request from a signed-in user.
 type userRequest struct {
 	*http.Request
-	console *console
-	user    service.Principal
-	pageErr error // the first error that prevents rendering the page; see queryRequired
+	console       *console
+	user          service.Principal
+	partialExport bool  // the CSV being written lacks rows that the user may not read
+	pageErr       error // the first error that prevents rendering the page; see queryRequired
 }
 
 // queryService calls the service as the user and decodes the result. Errors are of

@@ -10,16 +10,20 @@ import (
 	"sync"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/parse"
 )
 
 // definitionsBody is the data for the page that lists the active definitions.
 type definitionsBody struct {
-	Kinds   []definitionGroup
-	Sources []events.DefinitionSource
-	Owner   string // the source that can apply any definition
-	Wide    int    // number of permissions whose restrictions are not fully enforced until there is an owner
+	Kinds     []definitionGroup
+	Pager     listPager
+	FullPaths bool // always false; see serverBody
+	Sources   []events.DefinitionSource
+	Owner     string // the source that can apply any definition
+	Wide      int    // number of permissions whose restrictions are not fully enforced until there is an owner
 }
 
 // definitionGroup holds the definitions of one kind.
@@ -32,17 +36,17 @@ func definitionsPage(v *userRequest) page {
 	list := queryRequired[events.Definitions](v, events.VerbDefinitions, nil)
 	info := queryRequired[events.ServerInfo](v, events.VerbServer, nil)
 	b := definitionsBody{Sources: info.Sources, Owner: info.Owner, Wide: info.Wide}
-	for _, kind := range workflows.Kinds() {
-		k := definitionGroup{Kind: kind}
-		for _, d := range list.Definitions {
-			if d.Kind == kind {
-				k.Definitions = append(k.Definitions, d)
-			}
+	kinds := workflows.Kinds()
+	slices.SortFunc(list.Definitions, func(a, b events.Definition) int {
+		return cmp.Or(slices.Index(kinds, a.Kind)-slices.Index(kinds, b.Kind), strings.Compare(a.Name, b.Name))
+	})
+	list.Definitions, b.Pager = paginate(v, list.Definitions, rowsPerPage, func(d events.Definition) string { return d.Kind + "/" + d.Name })
+	for _, d := range list.Definitions {
+		if n := len(b.Kinds); n == 0 || b.Kinds[n-1].Kind != d.Kind {
+			b.Kinds = append(b.Kinds, definitionGroup{Kind: d.Kind})
 		}
-		slices.SortFunc(k.Definitions, func(a, b events.Definition) int { return strings.Compare(a.Name, b.Name) })
-		if len(k.Definitions) > 0 {
-			b.Kinds = append(b.Kinds, k)
-		}
+		group := &b.Kinds[len(b.Kinds)-1]
+		group.Definitions = append(group.Definitions, d)
 	}
 	return page{Name: "definitions", Title: "Definitions", Tab: "/definitions", Command: "penstock definitions", Body: b}
 }
@@ -52,6 +56,7 @@ func definitionsPage(v *userRequest) page {
 type definitionBody struct {
 	events.ShownDefinition
 	Lines []sourceLine
+	Pager listPager // of the versions
 }
 
 func definitionPage(v *userRequest) page {
@@ -62,21 +67,26 @@ func definitionPage(v *userRequest) page {
 	}
 	slices.Reverse(d.Versions) // newest first
 	doc := toDocument(d.DefinitionText)
+	b := definitionBody{ShownDefinition: d, Lines: sourceLines(&doc)}
+	b.Versions, b.Pager = paginate(v, d.Versions, rowsPerPage, nil)
 	of := d.Kind + "/" + d.Name
 	command := "penstock show " + of
 	if q.Digest != "" {
 		command += "@" + shortID(d.Digest)
 	}
-	return page{Name: "definition", Title: of, Tab: "/definitions", Command: command, Body: definitionBody{d, sourceLines(&doc)}}
+	return page{Name: "definition", Title: of, Tab: "/definitions", Command: command, Body: b}
 }
 
 // serverBody is the data for the server status page, which lists engines and
 // workers.
 type serverBody struct {
 	events.ServerInfo
-	Pools    []workerPool
-	Unserved []workflows.Problem // tasks that no connected worker can run
+	Pools     []workerPool
+	Unserved  []string // tasks that no connected worker can run
+	FullPaths bool     // the user is an administrator, and sees paths on the server
 }
+
+const maxUnservedTasks = 10
 
 // workerPool is a named group of workers and their slot usage.
 type workerPool struct {
@@ -87,7 +97,11 @@ type workerPool struct {
 
 func serverPage(v *userRequest) page {
 	info := queryRequired[events.ServerInfo](v, events.VerbServer, nil)
-	b := serverBody{ServerInfo: info, Unserved: v.loadDefinitions().findUnservedTasks(&info)}
+	b := serverBody{ServerInfo: info, FullPaths: v.user.Kind == bus.KindAdmin}
+	for _, problem := range v.loadDefinitions().findUnservedTasks(&info) {
+		b.Unserved = append(b.Unserved, problem.Message)
+	}
+	b.Unserved = render.Limit(b.Unserved, maxUnservedTasks)
 	workers := slices.SortedFunc(slices.Values(info.Workers), func(a, b events.WorkerInfo) int {
 		return cmp.Or(strings.Compare(a.Pool, b.Pool), strings.Compare(a.Worker, b.Worker))
 	})

@@ -15,11 +15,14 @@ import (
 // doraBody is the data for the DORA metrics page.
 type doraBody struct {
 	events.Measures
-	Asked   events.ReadMeasures
-	Periods []periodOption
-	Figures []doraMetric
-	Spent   []timelineBar // a change's time in each state, split into waiting and working
-	Whole   int64         // total of Spent, in seconds
+	Asked        events.ReadMeasures
+	Weeks        int
+	Periods      []periodOption
+	Figures      []doraMetric
+	Spent        []timelineBar // a change's time in each state, split into waiting and working
+	Pager        listPager     // of the tables by service and by environment
+	OmittedTimes bool          // the tables of states and waits have only their first rows
+	Whole        int64         // total of Spent, in seconds
 }
 
 // periodOption is a link that selects the time range to report on.
@@ -57,7 +60,7 @@ func doraPage(v *userRequest) page {
 		}
 		chosen = n
 	}
-	b := doraBody{Asked: events.ReadMeasures{Environment: q.Get("environment"), Service: q.Get("service"), By: "week",
+	b := doraBody{Weeks: chosen, Asked: events.ReadMeasures{Environment: q.Get("environment"), Service: q.Get("service"), By: "week",
 		From: time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, -7*chosen)}}
 	b.Measures = queryRequired[events.Measures](v, events.VerbMeasures, b.Asked)
 	for _, w := range reportingPeriods {
@@ -70,8 +73,24 @@ func doraPage(v *userRequest) page {
 		b.Periods = append(b.Periods, periodOption{w.Text, "?" + to.Encode(), w.N == chosen})
 	}
 	b.Figures = formatDORAMetrics(&b.Total)
+	b.limitTables(v)
 	b.buildTimeBreakdown()
 	return page{Name: "measures", Title: "DORA metrics", Tab: "/measures", Command: fmt.Sprintf("penstock dora --since %dw", chosen), Body: b}
+}
+
+// maxDORARows is the number of rows in each table.
+const maxDORARows = 40
+
+// limitTables filters and pages the services and environments, and caps the other tables.
+func (b *doraBody) limitTables(v *userRequest) {
+	name := func(m events.Measure) string { return m.Service + " " + m.Environment }
+	b.Environments, b.Pager = paginate(v, b.Environments, maxDORARows, name)
+	var services listPager
+	if b.Services, services = paginate(v, b.Services, maxDORARows, name); services.First < b.Pager.First { // there are fewer services than environments
+		b.Services = nil
+	}
+	b.OmittedTimes = len(b.Time) > maxDORARows || len(b.Waits) > maxDORARows
+	b.Time, b.Waits = b.Time[:min(len(b.Time), maxDORARows)], b.Waits[:min(len(b.Waits), maxDORARows)]
 }
 
 // formatDORAMetrics formats the four DORA metrics of a period for display.

@@ -9,8 +9,11 @@ import (
 	"github.com/penstock-cd/penstock/events"
 )
 
-// flagsPerPage is the maximum number of flags on the list page.
-const flagsPerPage = 50
+// Limits of the list of flags. Each environment has a form, which weighs about 1 KB.
+const (
+	flagsPerPage        = 25
+	maxFlagEnvironments = 8
+)
 
 // flagsBody is the data for the list of flags and for the page of one flag.
 type flagsBody struct {
@@ -20,6 +23,7 @@ type flagsBody struct {
 	Environment string // filter: part of an environment's name
 	Query       string // the page's query with a leading "?", which forms return to
 	NextPage    string
+	Totals      map[string]int // number of environments, for each flag that shows only some of them
 }
 
 // flagsPage lists feature flags, with buttons to turn them off and on. On the page of
@@ -38,11 +42,25 @@ func flagsPage(v *userRequest) page {
 		q.Set("cursor", b.Next)
 		b.NextPage = "/flags" + flagsQuery(q)
 	}
+	b.limitEnvironments()
 	if v.Method == http.MethodPost { // a switch was rejected
 		p.Address = flagPath(name)
 	}
 	p.Body = b
 	return p
+}
+
+// limitEnvironments caps the environments of each flag. A page with few flags has room
+// for more of them.
+func (b *flagsBody) limitEnvironments() {
+	flags := b.Flags.Flags
+	limit := flagsPerPage * maxFlagEnvironments / max(len(flags), 2)
+	b.Totals = map[string]int{}
+	for i, f := range flags {
+		if len(f.Environments) > limit {
+			b.Totals[f.Name], flags[i].Environments = len(f.Environments), f.Environments[:limit]
+		}
+	}
 }
 
 // containsPattern returns the pattern for names that contain text, or "" for no text.

@@ -38,9 +38,9 @@ func TestFlags_FilterPageAndSingleFlag(t *testing.T) {
 		return events.Flags{Flags: []events.FlagView{{Name: "checkout"}}, Next: "checkout"}
 	}})
 	for path, want := range map[string]string{
-		"/flags":                          `{"used":true,"limit":50}`,
-		"/flags?text=check&cursor=banner": `{"flag":"*check*","used":true,"limit":50,"cursor":"banner"}`,
-		"/flags/checkout?environment=eu":  `{"flag":"checkout","environment":"*eu*","limit":50}`,
+		"/flags":                          `{"used":true,"limit":25}`,
+		"/flags?text=check&cursor=banner": `{"flag":"*check*","used":true,"limit":25,"cursor":"banner"}`,
+		"/flags/checkout?environment=eu":  `{"flag":"checkout","environment":"*eu*","limit":25}`,
 	} {
 		if assertPageShows(t, httpGet(h, "marta's", path), `href="/flags/checkout"`, `href="/flags?cursor=checkout`); asked != want {
 			t.Errorf("%s requests %s, want %s", path, asked, want)

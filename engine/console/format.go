@@ -108,13 +108,16 @@ var templateFuncs = template.FuncMap{
 	"tab": func(v templateData, to, icon, name string) navTab {
 		return navTab{to, icon, name, v.Tab == to, to == "/" && v.Name != "error", v.Waits}
 	},
-	"holds":   func() any { return holdDurations },
-	"span":    func(s events.Span) string { return formatSpanValue(s, s.Median) },
-	"slow":    func(s events.Span) string { return formatSpanValue(s, s.Slow) },
-	"percent": func(share float64) string { return fmt.Sprintf("%.0f%%", 100*share) },
-	"lower":   strings.ToLower,
-	"pair":    func(a, b any) templateArgs { return templateArgs{a, b} },
-	"newID":   rand.Text,
+	"fileLabel":   fileLabel,
+	"sourceLabel": sourceLabel,
+	"hidePaths":   hideServerPaths,
+	"holds":       func() any { return holdDurations },
+	"span":        func(s events.Span) string { return formatSpanValue(s, s.Median) },
+	"slow":        func(s events.Span) string { return formatSpanValue(s, s.Slow) },
+	"percent":     func(share float64) string { return fmt.Sprintf("%.0f%%", 100*share) },
+	"lower":       strings.ToLower,
+	"pair":        func(a, b any) templateArgs { return templateArgs{a, b} },
+	"newID":       rand.Text,
 	"initial": func(name string) string {
 		first, _ := utf8.DecodeRuneInString(name)
 		return string(unicode.ToUpper(first))

@@ -208,9 +208,9 @@ var errorHints = map[int]string{
 // errorPage returns the page that reports err.
 func errorPage(err error) page {
 	status := httpStatusOf(err)
-	b := errorBody{What: toSentence(err.Error()), Do: errorHints[status]}
+	b := errorBody{What: hideServerPaths(toSentence(err.Error())), Do: errorHints[status]}
 	if status == http.StatusForbidden { // the reason starts with a username, which must not be capitalized
-		b = errorBody{"You do not have access to this page.", err.Error() + ".", nil}
+		b = errorBody{"You do not have access to this page.", hideServerPaths(err.Error()) + ".", nil}
 	}
 	return page{Name: "error", Title: http.StatusText(status), status: status, Body: b}
 }

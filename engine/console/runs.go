@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // runsBody is the data for one page of the run list, newest first.
@@ -14,6 +15,8 @@ type runsBody struct {
 	Next         string // URL of the next page of older runs
 	First        string // URL of the first page; empty on that page
 	Asked        events.ListRuns
+	From, To     string // the dates of the filter
+	Commit       bool   // the text may be a commit hash
 	Chips        []filterChip
 	Workflows    []string
 	Environments []string
@@ -26,11 +29,15 @@ type filterChip struct {
 	Here bool
 }
 
-// runsPage lists runs. Its query parameters are the same as the API's.
+// runsPage lists runs. Its query parameters are those of the API, except that the
+// dates from and to select the period.
 func runsPage(v *userRequest) page {
 	q := v.URL.Query()
 	b := runsBody{Asked: events.ListRuns{Workflow: q.Get("workflow"), Status: q.Get("status"), Mine: q.Get("mine") == "true", By: strings.TrimSpace(q.Get("by")),
 		Environment: q.Get("environment"), Text: strings.TrimSpace(q.Get("text")), Cursor: q.Get("cursor"), Limit: 50}}
+	b.From, b.To, b.Commit = q.Get("from"), q.Get("to"), isCommitHash(b.Asked.Text)
+	b.Asked.Since, b.Asked.Before = v.parsePeriod()
+	b.Asked.Batches = b.Commit
 	list := queryRequired[events.RunList](v, events.VerbList, b.Asked)
 	b.Runs = list.Runs
 	if list.Next != "" {
@@ -40,14 +47,8 @@ func runsPage(v *userRequest) page {
 		b.First = runsURL(q, "cursor", "")
 	}
 	b.Chips = buildFilterChips(q, b.Asked, v.user.Name)
-	for _, h := range v.definitionResults() {
-		switch h.What {
-		case "workflow":
-			b.Workflows = append(b.Workflows, h.Name)
-		case "environment":
-			b.Environments = append(b.Environments, h.Name)
-		}
-	}
+	names := v.definitionNames()
+	b.Workflows, b.Environments = names[workflows.KindWorkflow], names[workflows.KindEnvironment]
 	return page{Name: "runs", Title: "Runs", Tab: "/runs", Command: runsCommand(b.Asked), Body: b}
 }
 
@@ -87,8 +88,11 @@ func runsURL(q url.Values, overrides ...string) string {
 	return "/runs?" + to.Encode()
 }
 
-// runsCommand returns the CLI invocation that lists the same runs.
+// runsCommand returns the CLI invocation that lists the same runs, or "" if there is none.
 func runsCommand(q events.ListRuns) string {
+	if !q.Since.IsZero() || !q.Before.IsZero() || q.Batches {
+		return ""
+	}
 	line := "penstock runs"
 	if q.Workflow != "" {
 		line += " " + shellQuote(q.Workflow)

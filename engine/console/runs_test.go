@@ -19,7 +19,7 @@ func TestRunList_FiltersFromURL(t *testing.T) {
 			asked = q
 		}
 		return events.RunList{Runs: []events.RunView{{ID: "r7", Title: "mail: fewer retries", Status: "done", Outcome: "superseded"}}, Next: "r7"}
-	}, events.VerbWorkflows: events.Workflows{Workflows: []events.WorkflowView{{Name: "mail"}}}})
+	}, events.VerbDefinitions: events.Definitions{Definitions: []events.Definition{{Kind: "Workflow", Name: "mail"}}}})
 	body := httpGet(h, "marta's", "/runs?workflow=mail&status=done&cursor=r9&by=ana&environment=production&text=it's&mine=").Body.String()
 	if asked.Workflow != "mail" || asked.Status != "done" || asked.Cursor != "r9" ||
 		asked.By != "ana" || asked.Environment != "production" || asked.Text != "it's" || asked.Mine {

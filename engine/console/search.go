@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // searchResult is a page, action or object that the search can link to.
@@ -24,8 +25,20 @@ var quickLinks = []searchResult{
 	{"/runs?status=failed", "Failed runs", "list", ""},
 	{"/runs", "All runs", "list", ""},
 	{"/environments", "Environments: deployed versions", "page", ""},
+	{"/environments", "Roll back: choose an environment", "action", "rollback revert undo"},
+	{"/environments", "Hold or release environments", "action", "holds freeze stop unhold"},
+	{"/flags", "Feature flags", "page", "turn off on kill switch"},
+	{"/audit/deployments", "Audit: deployments and approvals", "page", "who approved report export csv"},
 	{"/workflows", "Workflows", "page", ""},
+	{"/definitions", "Definitions", "page", "roles policy policies sources"},
 	{"/measures", "DORA metrics", "page", ""},
+	{"/server", "Server", "page", "workers engines status"},
+}
+
+// auditLinks are the pages that require permission to read everything.
+var auditLinks = []searchResult{
+	{"/audit", "Audit log", "page", "verify"},
+	{"/audit/definitions", "Audit: definition changes", "page", "history"},
 }
 
 // registerSearch registers the search page and the endpoint that returns results to
@@ -57,16 +70,76 @@ func (v *userRequest) search(query string) []searchResult {
 	if len(words) == 0 {
 		return quickLinks
 	}
-	found := filterResults(words, 6, v.runCandidates(words, query))
-	return append(found, filterResults(words, 8, append(v.definitionResults(), quickLinks...))...)
+	links := quickLinks
+	if filterResults(words, 1, auditLinks) != nil && v.readsEverything() {
+		links = slices.Concat(links, auditLinks)
+	}
+	definitions := v.definitionResults()
+	return slices.Concat(commitResults(words), filterResults(words, 4, links), filterResults(words, 6, environmentActions(words, definitions)),
+		filterResults(words, 6, v.runCandidates(words, query)), filterResults(words, 8, append(definitions, v.flagResults(words)...)))
+}
+
+// commitResults returns a link to the status of a commit if the query can be a hash.
+func commitResults(words []string) []searchResult {
+	if len(words) != 1 || !isCommitHash(words[0]) {
+		return nil
+	}
+	return []searchResult{{"/commits/" + words[0], "Where is commit " + shortID(words[0]) + "?", "commit", ""}}
+}
+
+// environmentActions returns the rollback and hold of each environment, if the query
+// starts with such a word.
+func environmentActions(words []string, definitions []searchResult) (all []searchResult) {
+	for _, d := range definitions {
+		switch {
+		case d.What != "environment":
+		case words[0] == "roll" || words[0] == "rollback":
+			all = append(all, searchResult{d.To + "/rollback", "Roll back " + d.Name, "action", "rollback"})
+		case words[0] == "hold":
+			all = append(all, searchResult{d.To, "Hold " + d.Name, "action", ""})
+		}
+	}
+	return all
+}
+
+// flagResults returns the flags whose name contains the longest word of the query.
+func (v *userRequest) flagResults(words []string) (all []searchResult) {
+	words = slices.DeleteFunc(slices.Clone(words), func(w string) bool { return w == "flag" })
+	list, _ := queryService[events.Flags](v, events.VerbFlags, events.ListFlags{Flag: containsPattern(longestWord(words)), Used: true, Limit: flagsPerPage})
+	for _, f := range list.Flags {
+		all = append(all, searchResult{flagPath(f.Name), f.Name, "flag", ""})
+	}
+	return all
+}
+
+func longestWord(words []string) (longest string) {
+	for _, w := range words {
+		if len(w) > len(longest) {
+			longest = w
+		}
+	}
+	return longest
+}
+
+// definitionNames returns the sorted names of the definitions that the user can read, by
+// kind.
+func (v *userRequest) definitionNames() map[string][]string {
+	list, _ := queryService[events.Definitions](v, events.VerbDefinitions, nil)
+	names := map[string][]string{}
+	for _, d := range list.Definitions {
+		names[d.Kind] = append(names[d.Kind], d.Name)
+	}
+	for _, some := range names {
+		slices.Sort(some)
+	}
+	return names
 }
 
 // definitionResults returns a search result for each environment and workflow, and a
 // start action for each workflow that the user can start.
 func (v *userRequest) definitionResults() (all []searchResult) {
-	environments, _ := queryService[events.Environments](v, events.VerbEnvironments, nil)
-	for _, e := range environments.Environments {
-		all = append(all, searchResult{"/environments/" + url.PathEscape(e.Name), e.Name, "environment", e.Commit})
+	for _, name := range v.definitionNames()[workflows.KindEnvironment] {
+		all = append(all, searchResult{"/environments/" + url.PathEscape(name), name, "environment", ""})
 	}
 	list, _ := queryService[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{})
 	for _, w := range list.Workflows {
@@ -97,17 +170,24 @@ func (v *userRequest) runCandidates(words []string, query string) []searchResult
 			return []searchResult{toRunResult(r)}
 		}
 	}
+	if len(words) == 1 && isCommitHash(words[0]) {
+		list, _ := queryService[events.RunList](v, events.VerbList, events.ListRuns{Text: words[0], Batches: true, Limit: 6})
+		found := toRunResults(list.Runs)
+		for i := range found {
+			found[i].keywords = words[0]
+		}
+		return found
+	}
 	newest := v.recentRunResults()
 	if len(newest) < maxRecentRuns || filterResults(words, 1, newest) != nil {
 		return newest
 	}
-	longest := slices.MaxFunc(words, func(a, b string) int { return len(a) - len(b) })
-	list, _ := queryService[events.RunList](v, events.VerbList, events.ListRuns{Text: longest, Limit: 50})
+	list, _ := queryService[events.RunList](v, events.VerbList, events.ListRuns{Text: longestWord(words), Limit: 50})
 	return toRunResults(list.Runs)
 }
 
 // maxRecentRuns is the number of recent runs that the search checks first.
-const maxRecentRuns = 200
+const maxRecentRuns = 100
 
 // recentRunResults returns a search result for each of the most recent runs.
 func (v *userRequest) recentRunResults() []searchResult {

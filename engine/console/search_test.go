@@ -10,9 +10,10 @@ import (
 
 // searchFixture is a service with a run, an environment and a workflow.
 var searchFixture = fakeService{
-	events.VerbList:         events.RunList{Runs: []events.RunView{{ID: "v0x6vkp5", Title: "shop: <b>totals</b>", RequestedBy: "ana", Status: "running"}}},
-	events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "shop-production", Commit: "4f3f3a4"}}},
-	events.VerbWorkflows:    events.Workflows{Workflows: []events.WorkflowView{{Name: "release shop", Start: true}}},
+	events.VerbList:        events.RunList{Runs: []events.RunView{{ID: "v0x6vkp5", Title: "shop: <b>totals</b>", RequestedBy: "ana", Status: "running"}}},
+	events.VerbDefinitions: events.Definitions{Definitions: []events.Definition{{Kind: "Environment", Name: "shop-production"}}},
+	events.VerbFlags:       events.Flags{Flags: []events.FlagView{{Name: "new-checkout"}}},
+	events.VerbWorkflows:   events.Workflows{Workflows: []events.WorkflowView{{Name: "release shop", Start: true}}},
 	events.VerbGet: func(body []byte) any {
 		var req events.GetRun
 		if json.Unmarshal(body, &req) == nil && strings.HasPrefix("old71234", req.Run) {
@@ -26,13 +27,21 @@ func TestSearch_MatchesAllWords(t *testing.T) {
 	t.Parallel()
 	h := newTestConsole(searchFixture)
 	for typed, want := range map[string]string{
-		"SHOP+totals": `href="/runs/v0x6vkp5"><span dir="auto">shop: &lt;b&gt;totals`,
-		"ana":         `href="/runs/v0x6vkp5"`,
-		"4f3f3a4":     `href="/environments/shop-production"`,
-		"start+shop":  `href="/runs/new?workflow=release&#43;shop"`,
-		"old7":        `href="/runs/old71234"`,
-		"failed":      `href="/runs?status=failed"`,
-		"":            `href="/measures"`,
+		"SHOP+totals":    `href="/runs/v0x6vkp5"><span dir="auto">shop: &lt;b&gt;totals`,
+		"ana":            `href="/runs/v0x6vkp5"`,
+		"4f3f3a4":        `href="/commits/4f3f3a4"`,
+		"4F3F3A4":        `href="/runs/v0x6vkp5"`,
+		"flag":           `href="/flags"`,
+		"flag+checkout":  `href="/flags/new-checkout"`,
+		"audit":          `href="/audit/deployments"`,
+		"audit+log":      `href="/audit"`,
+		"hold":           "Hold or release environments",
+		"rollback":       "Roll back: choose an environment",
+		"roll+back+shop": `href="/environments/shop-production/rollback"`,
+		"start+shop":     `href="/runs/new?workflow=release&#43;shop"`,
+		"old7":           `href="/runs/old71234"`,
+		"failed":         `href="/runs?status=failed"`,
+		"":               `href="/measures"`,
 	} {
 		body := httpGet(h, "marta's", "/jump/hits?q="+typed).Body.String()
 		if !strings.Contains(body, want) || !strings.Contains(body, `id="hit0" role="option"`) {

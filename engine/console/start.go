@@ -23,6 +23,7 @@ import (
 // the list of workflows to choose from.
 type startBody struct {
 	Choice   []events.WorkflowView
+	Pager    listPager
 	Workflow *events.WorkflowView
 	Fields   []*inputField
 	ID       string // idempotency ID, so that submitting the form twice starts one run
@@ -46,6 +47,7 @@ func startPage(v *userRequest) page {
 	}
 	if name == "" {
 		b.Choice = slices.DeleteFunc(list.Workflows, func(w events.WorkflowView) bool { return !w.Start })
+		b.Choice, b.Pager = paginate(v, b.Choice, rowsPerPage, workflowSearchText)
 		return page{Name: "start", Title: "Start a run", Tab: "/runs", Body: b}
 	}
 	b.Workflow = &list.Workflows[0]

@@ -18,12 +18,24 @@ import (
 // workflowRow is a row in the list of workflows.
 type workflowRow struct {
 	events.WorkflowView
-	To []string // the environments that it deploys to
+	To   []string // the environments that it deploys to
+	More int      // number of environments that To omits
 }
+
+const maxListedEnvironments = 10
+
+// workflowsBody is the data for one page of the list of workflows.
+type workflowsBody struct {
+	Rows  []workflowRow
+	Pager listPager
+}
+
+func workflowSearchText(w events.WorkflowView) string { return w.Name + " " + w.Description }
 
 func workflowsPage(v *userRequest) page {
 	list, defs := queryRequired[events.Workflows](v, events.VerbWorkflows, events.ListWorkflows{}), v.loadDefinitions()
-	var rows []workflowRow
+	var b workflowsBody
+	list.Workflows, b.Pager = paginate(v, list.Workflows, rowsPerPage, workflowSearchText)
 	for _, w := range list.Workflows {
 		row := workflowRow{WorkflowView: w}
 		if known := defs.Workflows[w.Name]; known != nil {
@@ -34,9 +46,12 @@ func workflowsPage(v *userRequest) page {
 			}
 		}
 		row.To = slices.Compact(row.To) // an environment is listed once for each named artifact
-		rows = append(rows, row)
+		if len(row.To) > maxListedEnvironments {
+			row.To, row.More = row.To[:maxListedEnvironments], len(row.To)-maxListedEnvironments
+		}
+		b.Rows = append(b.Rows, row)
 	}
-	return page{Name: "workflows", Title: "Workflows", Tab: "/workflows", Command: "penstock definitions workflow", Body: rows}
+	return page{Name: "workflows", Title: "Workflows", Tab: "/workflows", Command: "penstock definitions workflow", Body: b}
 }
 
 // workflowBody is the data for a workflow's page.

@@ -136,11 +136,21 @@ func (p *definitionReplay) describeEffects(ctx context.Context, c events.Definit
 // maxDefinitionChanges is the number of changes of definitions in one page.
 const maxDefinitionChanges = 100
 
+// definitionChangeKey identifies a change in the audit log. Its effects are cached,
+// because finding them parses every environment.
+type definitionChangeKey struct {
+	position int
+	at       int64
+	catalog  string
+}
+
+const maxCachedEffects = 50_000
+
 // listDefinitionChanges returns which definitions changed, when, by whom and from
 // which source.
 func (s *Service) listDefinitionChanges(ctx context.Context, who Principal, req events.ReadDefinitionLog) (*events.DefinitionLog, error) {
 	out, n, until := events.DefinitionLog{Changes: []events.DefinitionChange{}}, 0, time.Now().Add(pageTimeBudget)
-	err := s.walkDefinitionChanges(ctx, func(p *definitionReplay, c events.DefinitionChange, _ string) (err error) {
+	err := s.walkDefinitionChanges(ctx, func(p *definitionReplay, c events.DefinitionChange, catalog string) (err error) {
 		if n++; n <= req.After {
 			return nil
 		}
@@ -154,8 +164,12 @@ func (s *Service) listDefinitionChanges(ctx context.Context, who Principal, req 
 		if !about || req.By != "" && c.By != req.By && c.Author != req.By || c.Time.Before(req.From) || !req.To.IsZero() && !c.Time.Before(req.To) {
 			return nil
 		}
-		if c.Meaning, err = p.describeEffects(ctx, c); err != nil {
-			return err
+		key, cached := definitionChangeKey{n, c.Time.UnixMilli(), catalog}, false
+		if c.Meaning, cached = s.definitionEffectCache.get(key); !cached {
+			if c.Meaning, err = p.describeEffects(ctx, c); err != nil {
+				return err
+			}
+			s.definitionEffectCache.put(key, c.Meaning, 1+len(c.Meaning), maxCachedEffects)
 		}
 		if !req.Weaker || slices.ContainsFunc(c.Meaning, func(m events.Meaning) bool { return m.Weaker }) {
 			out.Changes = append(out.Changes, c)

@@ -108,22 +108,23 @@ type Service struct {
 	applyCalls singleflight[*events.Applied]
 	epochCalls singleflight[*events.Epochs]
 
-	verifications      verificationRunner
-	artifacts          *bus.Artifacts
-	ciIssuers          sync.Map // issuer URL → *ciIssuer
-	createdConsumers   sync.Map // set of [2]string{pool, kind}
-	lastAuditDay       sync.Map // [3]string{kind, name, verb} → date of the last note; see auditOncePerDay
-	backtestRollbacks  cache[backtestPageKey, map[string][]events.BacktestRollback]
-	reportOpenRuns     openRunCache
-	measuresCache      *measuresCache
-	searchTermCache    cache[string, searchTerms]              // keyed by run ID
-	waitingRunCache    cache[string, waitingRun]               // keyed by run ID
-	workflowByArtifact sync.Map                                // artifact digest → a workflow with a run that refers to it
-	commitHistoryCache cache[[2]string, *events.CommitHistory] // keyed by run ID and commit
-	eventSourceCache   cache[string, events.RunSource]         // keyed by event ID
-	staleFlags         staleFlagCache
-	flagNames          atomic.Pointer[flagNames]
-	instances          instanceCache
+	verifications         verificationRunner
+	artifacts             *bus.Artifacts
+	ciIssuers             sync.Map // issuer URL → *ciIssuer
+	createdConsumers      sync.Map // set of [2]string{pool, kind}
+	lastAuditDay          sync.Map // [3]string{kind, name, verb} → date of the last note; see auditOncePerDay
+	backtestRollbacks     cache[backtestPageKey, map[string][]events.BacktestRollback]
+	reportOpenRuns        openRunCache
+	measuresCache         *measuresCache
+	searchTermCache       cache[string, searchTerms]              // keyed by run ID
+	waitingRunCache       cache[string, waitingRun]               // keyed by run ID
+	workflowByArtifact    sync.Map                                // artifact digest → a workflow with a run that refers to it
+	commitHistoryCache    cache[[2]string, *events.CommitHistory] // keyed by run ID and commit
+	eventSourceCache      cache[string, events.RunSource]         // keyed by event ID
+	definitionEffectCache cache[definitionChangeKey, []events.Meaning]
+	staleFlags            staleFlagCache
+	flagNames             atomic.Pointer[flagNames]
+	instances             instanceCache
 }
 
 // New returns a Service.
