@@ -61,10 +61,10 @@ func TestCommitStatus_FollowsCommitInBatch(t *testing.T) {
 	s.approve("ana", batch)
 	s.wantCommit(middle, "production live, staging live")
 	rollback := s.rollBack("jonas", events.RollbackEnvironment{Environment: "production", Reason: "errors"})
-	if s.runState(rollback.Run).Open != nil {
-		s.approve("ana", rollback.Run)
+	if s.runState(rollback.Run.ID).Open != nil {
+		s.approve("ana", rollback.Run.ID)
 	}
-	if got := s.wantCommit(middle, "production rolledBack, staging live").Environments[0]; got.EndedBy != rollback.Run || got.Live != s.commitOf("v1") {
+	if got := s.wantCommit(middle, "production rolledBack, staging live").Environments[0]; got.EndedBy != rollback.Run.ID || got.Live != s.commitOf("v1") {
 		t.Errorf("after the rollback: %+v", got)
 	}
 	s.startRelease("release", "v6")
@@ -113,9 +113,9 @@ func TestCommitStatus_UnknownWithoutAncestry(t *testing.T) {
 
 // newReadRestrictedHarness has two workflows. The user kim may read only the runs of shop.
 func newReadRestrictedHarness(t *testing.T) *deployHarness {
-	return newDeployHarness(t, environmentDoc("shop-production"), environmentDoc("pay-production"),
-		workflowDoc("shop", "", approveState("shop-production", "shop-production"), deployState("shop-production", "done")),
-		workflowDoc("pay", "", deployState("pay-production", "done")),
+	return newDeployHarness(t, environmentDoc("store"), environmentDoc("bank"),
+		workflowDoc("shop", "", approveState("store", "store"), deployState("store", "done")),
+		workflowDoc("pay", "", deployState("bank", "done")),
 		"{apiVersion: penstock/v1, kind: Roles, metadata: {name: shop}, spec: {roles: {shop: {users: [kim]}}, permissions: [{roles: [shop], allow: [run.read], workflows: [shop]}]}}")
 }
 
@@ -140,7 +140,7 @@ func TestSearchDeployments_AgreesWithReport(t *testing.T) {
 	for i := range payReleases {
 		s.startRelease("pay", fmt.Sprint("v", i+1))
 	}
-	second := *s.history("shop-production", true)[0].StartedAt
+	second := *s.history("store", true)[0].StartedAt
 	for _, c := range []struct {
 		user   string
 		req    events.SearchDeployments
@@ -148,7 +148,7 @@ func TestSearchDeployments_AgreesWithReport(t *testing.T) {
 		hidden bool
 	}{
 		{"dev", events.SearchDeployments{}, payReleases + 2, false},
-		{"dev", events.SearchDeployments{Environment: "*shop*"}, 2, false},
+		{"dev", events.SearchDeployments{Environment: "*tor*"}, 2, false},
 		{"dev", events.SearchDeployments{Person: "Li"}, 1, false},
 		{"dev", events.SearchDeployments{Person: "nobody"}, 0, false},
 		{"dev", events.SearchDeployments{To: time.Now().AddDate(0, 0, -1)}, 0, false},
@@ -178,6 +178,22 @@ func TestSearchDeployments_AgreesWithReport(t *testing.T) {
 		}
 		if len(listed) != c.want || hidden != c.hidden || !maps.Equal(listed, reported) {
 			t.Errorf("%s, %+v: want %d deployments, hidden %v\nlisted %v, hidden %v\nreported %v", c.user, c.req, c.want, c.hidden, listed, hidden, reported)
+		}
+	}
+}
+
+func TestSearchDeployments_IncludesParentAndCanaryApprovers(t *testing.T) {
+	t.Parallel()
+	s := newDeployHarness(t, environmentDoc("production"), workflowDoc("child", "", canaryState("production", "done")),
+		workflowDoc("parent", "", "approve: {approval: {quorum: [{role: managers, count: 1}]}, next: ship, onFail: stopped}",
+			"ship: {workflow: {name: child, inputs: {commit: '${{ inputs.commit }}'}}, next: done, onFail: stopped}"))
+	s.approve("ana", s.startRelease("parent", "v1"))
+	s.approve("li", s.history("production", true)[0].Run)
+	for _, person := range []string{"ana", "li"} {
+		var page events.FoundDeployments
+		s.mustSucceed("dev", events.VerbAuditDeployments, events.SearchDeployments{Person: person}, &page)
+		if len(page.Deployments) != 1 || strings.Join(page.Deployments[0].ApprovedBy, " ") != "li ana" {
+			t.Errorf("%s: %+v", person, page.Deployments)
 		}
 	}
 }

@@ -50,6 +50,29 @@ var benchmarkedPages = []struct{ name, path, want string }{
 	{"profile", "/me", "release-manager"},
 }
 
+// finishWarmup fills the index or cache that a page needs. After a start, that takes
+// several requests, which say that their result is incomplete.
+func finishWarmup(b *testing.B, c *bench.Console, name string) {
+	var path, incomplete string
+	switch name {
+	case "runs-by-text", "runs-by-user", "search", "commit":
+		path, incomplete = "/runs?text=nothing", "Older runs"
+	case "dora":
+		path, incomplete = "/measures", "not counted yet"
+	default:
+		return
+	}
+	for {
+		_, page, err := c.Get(b.Context(), path)
+		if err != nil {
+			b.Fatal(err)
+		}
+		if !strings.Contains(page, incomplete) {
+			return
+		}
+	}
+}
+
 // BenchmarkConsole loads every page in an installation with 500 services and 10,000
 // runs. It reports the median CPU time of the process, the CPU time of the first load,
 // and the page's uncompressed size. The floor is the "not found" page, which costs a
@@ -76,17 +99,10 @@ func BenchmarkConsole(b *testing.B) {
 		return cpu, len(page)
 	}
 	placeholders := strings.NewReplacer("WAITING", c.WaitingRun, "FINISHED", c.FinishedRun, "COMMIT", c.Commit)
-	// After a start, the first requests fill the search index and the cache of DORA metrics.
-	for path, unfinished := range map[string]string{"/runs?text=nothing": "Older runs", "/measures": "not counted yet"} {
-		for page := unfinished; strings.Contains(page, unfinished); {
-			if _, page, err = c.Get(b.Context(), path); err != nil {
-				b.Fatal(err)
-			}
-		}
-	}
 	for _, p := range benchmarkedPages {
 		b.Run(p.name, func(b *testing.B) {
 			path := placeholders.Replace(p.path)
+			finishWarmup(b, c, p.name)
 			first, size := load(b, path, http.StatusOK, p.want)
 			var loads, floors []time.Duration
 			for b.Loop() {

@@ -50,6 +50,8 @@ type Me struct {
 
 	ReportedGroups []string `json:"reportedGroups,omitempty"` // all groups from the latest sign-in, including those without a role
 	GroupsProblem  string   `json:"groupsProblem,omitempty"`  // why the groups are unknown: "overage" or "unavailable"
+
+	ReadsEverything bool `json:"readsEverything,omitempty"` // whether the user may read all runs and the audit log
 }
 
 // Wide is a permission that grants more than it states.

@@ -98,7 +98,7 @@ const findTargetScript = `((selector, text) => {
 // watchClickScript makes the page note the next click, and whether it leaves the page.
 const watchClickScript = `(window.awaitsClick = true,
 	addEventListener('click', () => setTimeout(() => { window.awaitsClick = false }), {once: true, capture: true}),
-	navigation.onnavigate = e => { window.leaving = !e.destination.sameDocument && e.downloadRequest === null },
+	navigation.onnavigate = e => { window.leaving = !e.destination.sameDocument && !new URL(e.destination.url).pathname.endsWith('.csv') && e.downloadRequest === null },
 	window.target)`
 
 // click clicks or taps the first visible element that matches selector.

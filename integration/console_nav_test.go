@@ -71,13 +71,13 @@ func buildLookupCommit(_ context.Context, job *workers.Job) events.Result {
 		Facts:   map[string]any{"commit": commit, "branch": "main", events.FactAncestry: ancestry, events.FactHistory: history}}
 }
 
-// download clicks a link and returns the content of the file that it saves.
+// download clicks a button and returns the content of the file that it saves.
 func (j *consoleJob) download(label, file string) string {
 	j.t.Helper()
 	dir := j.t.TempDir()
 	_, err := chromedp.CallBrowser(j.ctx, browser.SetDownloadBehavior, browser.SetDownloadBehaviorParams{Behavior: "allow", DownloadPath: dir, BrowserContextID: chromedp.FromContext(j.ctx).BrowserContextID})
 	requireNoError(j.t, err)
-	j.clickText("a[download]", label)
+	j.clickText("button", label)
 	for timeout := time.After(time.Minute); ; {
 		if content, err := os.ReadFile(filepath.Join(dir, file)); err == nil && len(content) > 0 { // the file gets its name when it is complete
 			return string(content)
@@ -132,6 +132,7 @@ func TestConsoleJobs_Lookups(t *testing.T) {
 	day := history.Deployments[1].StartedAt.UTC().Format(time.DateOnly)
 	marta.doJob(t, "find who approved on a date and export the report", func(t *testing.T, j *consoleJob) {
 		j.clickNav("Audit")
+		j.waitForText("Audit log")
 		j.screenshot("audit-deployments")
 		for name, value := range map[string]string{"from": day, "to": day, "environment": "production", "person": "li"} {
 			j.fill("input[name="+name+"]", value)

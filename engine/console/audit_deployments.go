@@ -9,7 +9,6 @@ import (
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
 	"github.com/penstock-cd/penstock/events/sheet"
-	"github.com/penstock-cd/penstock/workflows"
 )
 
 // auditTab is the path of the navigation's Audit tab. Every user with a role can read it.
@@ -20,7 +19,7 @@ const auditTab = "/audit/deployments"
 type deploymentAuditBody struct {
 	Rows                          []deploymentAuditRow
 	Environment, Person, From, To string // the filters
-	Export, Older, Newest         string // links
+	Older, Newest                 string // links
 	Hidden                        bool   // deployments of runs that the user may not read are omitted
 	ReadsEverything               bool
 	Reviews                       int // number of emergency overrides that need review
@@ -46,7 +45,7 @@ func deploymentAuditPage(v *userRequest) page {
 	found := queryRequired[events.FoundDeployments](v, events.VerbAuditDeployments,
 		events.SearchDeployments{Environment: filter.Environment, Person: filter.Person, From: filter.From, To: filter.To, Cursor: q.Get("cursor")})
 	b := deploymentAuditBody{Environment: q.Get("environment"), Person: filter.Person, From: q.Get("from"), To: q.Get("to"),
-		Export: "/audit/report.csv" + queryWith(q, "cursor", ""), Hidden: found.Hidden, ReadsEverything: v.readsEverything()}
+		Hidden: found.Hidden, ReadsEverything: v.readsEverything()}
 	if found.Next != "" {
 		b.Older = queryWith(q, "cursor", found.Next)
 	}
@@ -87,8 +86,8 @@ func (v *userRequest) parsePeriod() (from, to time.Time) {
 
 // readsEverything reports whether the user may read all runs, as the audit log requires.
 func (v *userRequest) readsEverything() bool {
-	access, err := queryService[events.Access](v, events.VerbAccess, events.AskAccess{Actions: []string{workflows.ActRunRead}})
-	return err == nil && len(access.Cannot) == 0
+	me, _ := queryService[events.Me](v, events.VerbMe, struct{}{})
+	return me.ReadsEverything
 }
 
 // writeReportCSV writes every page of the report of changes, in the format of penstock

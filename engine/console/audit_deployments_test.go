@@ -17,11 +17,10 @@ func TestDeploymentAudit_ShowsApprovers(t *testing.T) {
 		{Environment: "shop", DeploymentView: events.DeploymentView{Run: "r3", Workflow: "shop", Title: "prices", StartedAt: &at, Status: events.DeploymentLive, ApprovedBy: []string{"ana", "li"}}},
 		{Environment: "shop", DeploymentView: events.DeploymentView{Run: "r2", Workflow: "shop", At: at, Glass: &events.GlassView{By: "jonas"}}},
 		{Environment: "shop", DeploymentView: events.DeploymentView{Run: "r1", At: at}}}}
-	h := newTestConsole(fakeService{events.VerbAuditDeployments: func(body []byte) any { captureRequest(&asked)(body); return found },
-		events.VerbAccess: events.Access{Cannot: map[string]string{"run.read": "no"}}})
+	h := newTestConsole(fakeService{events.VerbAuditDeployments: func(body []byte) any { captureRequest(&asked)(body); return found }})
 	w := httpGet(h, "marta's", "/audit/deployments?from=2026-10-05&to=2026-10-05&environment=shop&person=ana&cursor=x")
-	assertPageShows(t, w, `href="/audit/report.csv?environment=shop&amp;from=2026-10-05&amp;person=ana&amp;to=2026-10-05"`, "cannot read are omitted", "Oct 5, 2026, 23:30 UTC", "prices", "ana and li",
-		"No approval by a person", "Emergency override", "jonas", "Approvers unknown", "Older deployments")
+	assertPageShows(t, w, `value="2026-10-05"`, `value="shop"`, `value="ana"`, `formaction="/audit/report.csv"`, "cannot read are omitted", "Oct 5, 2026, 23:30 UTC", "prices", "ana and li",
+		"No approver on record", "Emergency override", "jonas", "Approvers unknown", "Older deployments")
 	if day := at.Truncate(24 * time.Hour); asked.Environment != "*shop*" || asked.Person != "ana" || !asked.From.Equal(day) || !asked.To.Equal(day.AddDate(0, 0, 1)) {
 		t.Errorf("requested %+v", asked)
 	}

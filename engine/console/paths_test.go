@@ -16,7 +16,7 @@ func TestPages_HideServerPaths(t *testing.T) {
 		events.VerbMe:               events.Me{Grants: []events.Grant{{May: []string{"*"}, File: file, Line: 28}}},
 		events.VerbServer:           events.ServerInfo{Data: "/srv/private/data", Sources: []events.DefinitionSource{{Source: source, Problems: 1, Problem: file + ":3: unknown key"}}},
 		events.VerbWorkflows:        events.Workflows{Workflows: []events.WorkflowView{{Name: "release", WhyNot: "li may (" + file + ":28)"}}},
-		events.VerbShowDefinition:   events.ShownDefinition{DefinitionText: d, Versions: []events.DefinitionVersion{{By: source}}},
+		events.VerbShowDefinition:   events.ShownDefinition{DefinitionText: d, Versions: []events.DefinitionVersion{{Digest: "sha256:aaaa", By: source}}},
 		events.VerbAuditDefinitions: events.DefinitionLog{Changes: []events.DefinitionChange{{By: source, Source: source}}},
 		events.VerbFlags:            events.Answer{Status: events.StatusError, Code: events.CodeDenied, Reason: "li may (" + file + ":28)"},
 		events.VerbAuditLog: events.AuditPage{Entries: []events.AuditEntry{{Seq: 1, By: source, Verb: events.VerbOwner, What: `{"owner":"` + source + `"}`},

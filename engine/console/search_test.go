@@ -12,6 +12,7 @@ import (
 var searchFixture = fakeService{
 	events.VerbList:        events.RunList{Runs: []events.RunView{{ID: "v0x6vkp5", Title: "shop: <b>totals</b>", RequestedBy: "ana", Status: "running"}}},
 	events.VerbDefinitions: events.Definitions{Definitions: []events.Definition{{Kind: "Environment", Name: "shop-production"}}},
+	events.VerbMe:          events.Me{ReadsEverything: true},
 	events.VerbFlags:       events.Flags{Flags: []events.FlagView{{Name: "new-checkout"}}},
 	events.VerbWorkflows:   events.Workflows{Workflows: []events.WorkflowView{{Name: "release shop", Start: true}}},
 	events.VerbGet: func(body []byte) any {

@@ -102,6 +102,19 @@ func (x *Index) Observe(e partition.Entry) {
 	}
 }
 
+// Parents returns the parent of every run that another run started.
+func (x *Index) Parents() map[string]string {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	parents := map[string]string{}
+	for parent, next := range x.runs.children {
+		for id := x.runs.ids.Text(parent); next != 0; next = x.runs.row(next - 1).sibling {
+			parents[x.runs.ids.Text(x.runs.row(next-1).id)] = id
+		}
+	}
+	return parents
+}
+
 // Children returns the observed child runs of a run.
 func (x *Index) Children(id string) []string {
 	x.mu.RLock()

@@ -243,6 +243,7 @@ func (s *Service) getCurrentUser(_ context.Context, who Principal, _ emptyReques
 	out := events.Me{Name: cat.Person(who.Name), Credential: who.Name, Kind: who.Kind, Groups: who.Groups, Grants: now.credentialGrants(who.Name)}
 	login := s.o.Broker.LatestLogin(who.Name)
 	out.ReportedGroups, out.GroupsProblem = login.Groups, login.GroupsProblem
+	out.ReadsEverything = s.hasPermission(who, workflows.ActRunRead, workflows.Resource{})
 	out.Roles = append([]string{}, s.principalRoles(who, cat)...)
 	for _, g := range cat.Grants() {
 		if g.Kind == events.GrantPerson && g.Who == out.Name || g.Kind == events.GrantGroup && slices.Contains(who.Groups, g.Who) {

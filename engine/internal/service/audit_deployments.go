@@ -38,6 +38,7 @@ type deploymentSearch struct {
 	after    deploymentPosition
 	reads    func(workflow string) bool
 	isPerson func(string) bool
+	parents  map[string]string // by child run
 	found    []foundDeployment // sorted; one more than a page
 	hidden   bool
 }
@@ -46,7 +47,7 @@ type deploymentSearch struct {
 // report, it reads their histories instead of the audit log, which makes it fast enough
 // for a page.
 func (s *Service) searchDeployments(ctx context.Context, who Principal, req events.SearchDeployments) (*events.FoundDeployments, error) {
-	d := deploymentSearch{req: req, after: deploymentPosition{startedAt: math.MaxInt64}, reads: s.runReadFilter(who), isPerson: s.personFilter(req.Person)}
+	d := deploymentSearch{req: req, after: deploymentPosition{startedAt: math.MaxInt64}, reads: s.runReadFilter(who), isPerson: s.personFilter(req.Person), parents: s.o.Index.Parents()}
 	if req.Cursor != "" {
 		if _, err := fmt.Sscanf(req.Cursor, "%d %d %q", &d.after.startedAt, &d.after.seq, &d.after.environment); err != nil {
 			return nil, requestErrorf(events.CodeInvalid, "invalid cursor %q", req.Cursor)
@@ -67,6 +68,9 @@ func (s *Service) searchDeployments(ctx context.Context, who Principal, req even
 	}
 	for _, f := range d.found {
 		view, err := f.log.deploymentView(f.entry, d.reads)
+		if err == nil {
+			view.ApprovedBy, err = d.withParentApprovers(f.log, f.entry, view.ApprovedBy)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -121,7 +125,29 @@ func (d *deploymentSearch) matches(log *deploymentLog, entry record.DeploymentEn
 		}
 		c = &record.DeployedChange{StartedBy: view.StartedBy, Authors: view.Authors, ApprovedBy: view.ApprovedBy}
 	}
-	return d.isPerson(c.StartedBy) || slices.ContainsFunc(c.Authors, d.isPerson) || slices.ContainsFunc(c.ApprovedBy, d.isPerson), nil
+	approvedBy, err := d.withParentApprovers(log, entry, c.ApprovedBy)
+	return d.isPerson(c.StartedBy) || slices.ContainsFunc(c.Authors, d.isPerson) || slices.ContainsFunc(approvedBy, d.isPerson), err
+}
+
+// withParentApprovers adds the users who approved the runs that started a deployment's
+// run, as the report does.
+func (d *deploymentSearch) withParentApprovers(log *deploymentLog, entry record.DeploymentEntry, users []string) ([]string, error) {
+	for id := d.parents[entry.Run]; id != ""; id = d.parents[id] {
+		st, err := log.runState(id)
+		if err != nil || st == nil {
+			return users, err
+		}
+		given, err := log.s.approvalsAt(log.ctx, st, entry.StartedAt)
+		if err != nil {
+			return nil, err
+		}
+		for _, user := range approvers(given, entry.StartedAt) {
+			if !slices.Contains(users, user) {
+				users = append(slices.Clip(users), user) // users may belong to the environment's state
+			}
+		}
+	}
+	return users, nil
 }
 
 // personFilter returns a function that reports whether a name is one of a person's names,
