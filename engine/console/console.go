@@ -71,6 +71,7 @@ type console struct {
 	basePath        string // the path of opts.URL; see base_path.go
 	assetVersion    string // hash of the static files, for cache busting
 	definitionCache catalogCache
+	definitionNames nameCache
 	logIndexes      logIndexCache
 	analyses        analysisCache
 

@@ -99,6 +99,7 @@ var templateFuncs = template.FuncMap{
 	"since":    func(t time.Time) template.HTML { return relativeTimeHTML("since", t) },
 	"until":    func(t time.Time) template.HTML { return relativeTimeHTML("until", t) },
 	"clock":    localTimeHTML,
+	"date":     localDateHTML,
 	"took":     render.Duration,
 	"short":    shortID,
 	"pips":     progressSegments,
@@ -169,6 +170,11 @@ func relativeTimeHTML(direction string, t time.Time) template.HTML {
 // zone.
 func localTimeHTML(t time.Time) template.HTML {
 	return template.HTML(fmt.Sprintf(`<time data-at="%s">%s</time>`, t.UTC().Format(time.RFC3339), t.UTC().Format("Jan 2, 15:04 UTC")))
+}
+
+// localDateHTML is like localTimeHTML, but always includes the full date.
+func localDateHTML(t time.Time) template.HTML {
+	return template.HTML(fmt.Sprintf(`<time data-at="%s" data-date>%s</time>`, t.UTC().Format(time.RFC3339), t.UTC().Format("Jan 2, 2006, 15:04 UTC")))
 }
 
 // shortID abbreviates a digest, commit or run ID to 8 characters. An image reference

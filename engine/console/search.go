@@ -121,20 +121,6 @@ func longestWord(words []string) (longest string) {
 	return longest
 }
 
-// definitionNames returns the sorted names of the definitions that the user can read, by
-// kind.
-func (v *userRequest) definitionNames() map[string][]string {
-	list, _ := queryService[events.Definitions](v, events.VerbDefinitions, nil)
-	names := map[string][]string{}
-	for _, d := range list.Definitions {
-		names[d.Kind] = append(names[d.Kind], d.Name)
-	}
-	for _, some := range names {
-		slices.Sort(some)
-	}
-	return names
-}
-
 // definitionResults returns a search result for each environment and workflow, and a
 // start action for each workflow that the user can start.
 func (v *userRequest) definitionResults() (all []searchResult) {
@@ -187,7 +173,7 @@ func (v *userRequest) runCandidates(words []string, query string) []searchResult
 }
 
 // maxRecentRuns is the number of recent runs that the search checks first.
-const maxRecentRuns = 100
+const maxRecentRuns = 50
 
 // recentRunResults returns a search result for each of the most recent runs.
 func (v *userRequest) recentRunResults() []searchResult {

@@ -38,18 +38,21 @@ func (s *Service) searchRuns(ctx context.Context, who Principal, req events.List
 	}
 	for {
 		page := s.o.Index.Search(req, reads, needle)
-		some, err := parallelMap(page.Lines, func(line index.Line) (listedRun, error) {
+		candidates := slices.DeleteFunc(page.Lines, func(line index.Line) bool {
 			t, known := s.searchTermCache.get(line.ID)
-			if known = known && t.recordCount == line.Records; known && !matchesTerms(t) {
+			ruledOut := known && t.recordCount == line.Records && !matchesTerms(t)
+			if ruledOut {
 				s.o.Index.SetText(line, t.indexed)
-				return listedRun{}, nil
 			}
+			return ruledOut
+		})
+		some, err := parallelMap(candidates, func(line index.Line) (listedRun, error) {
 			if w, _ := s.waitingRunCache.get(line.ID); w.state != nil && w.recordCount == line.Records && req.Mine {
 				return listedRun{run.View(w.state, line.Records), w.state}, nil
 			}
 			view, st, err := s.readLastRecord(ctx, line)
 			if err == nil && (req.By != "" || needle != "") {
-				t = searchTerms{}
+				var t searchTerms
 				if st != nil {
 					t = searchTermsOf(view, st)
 					s.searchTermCache.put(view.ID, t, 1, maxCachedSearchTerms)
