@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/engine/record"
+	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
 )
 
@@ -90,6 +91,11 @@ func (o Options) buildConsoleFixture(ctx context.Context, dir string) error {
 	in.promoteAll = true
 	for service := 0; service < waitingRuns && err == nil; service++ {
 		err = in.runRelease(ctx, service, runsPerService)
+	}
+	for pending := true; pending && err == nil; { // a server that has been running has stored the metrics of its runs
+		var m events.Measures
+		_, err = in.admin.Request(ctx, events.VerbMeasures, events.ReadMeasures{}, &m)
+		pending = m.Pending > 0
 	}
 	return errors.Join(err, in.awaitOutbox(ctx), in.close())
 }
