@@ -901,6 +901,9 @@ type TargetInfo struct {
 	Artifacts string `json:"artifacts,omitempty"`
 	// SupervisorOutdated means that the environment's supervisor is older than the worker.
 	SupervisorOutdated bool `json:"supervisorOutdated,omitempty"`
+	// Unobserved means that the worker cannot see the application, only what it was told
+	// to run, so Instances and Healthy are not measurements.
+	Unobserved bool `json:"unobserved,omitempty"`
 }
 
 // WorkerInfo is a live worker.

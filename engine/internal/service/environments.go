@@ -113,7 +113,7 @@ func (s *Service) describeEnvironment(name string) events.EnvironmentView {
 		v.Live = append(v.Live, artifactView(l.Artifact))
 	}
 	slices.SortStableFunc(v.Live, func(a, b events.ArtifactView) int { return strings.Compare(a.Name, b.Name) })
-	if t := s.workers.findDeployedTarget(name, &v); t != nil {
+	if t := s.workers.findDeployedTarget(name, &v); t != nil && !t.Unobserved {
 		v.Instances, v.Healthy, v.Restarts = t.Instances, t.Healthy, t.Restarts
 		v.SupervisorOutdated = t.SupervisorOutdated
 	}

@@ -77,7 +77,9 @@ func (x *change) Close() {}
 func (x *change) Running(ctx context.Context) (info events.TargetInfo, err error) {
 	info.Instances, info.Healthy = 1, 1
 	running := driver.Version{}
-	for _, p := range slices.Concat(x.locations, x.kept) {
+	locations := slices.Concat(x.locations, x.kept)
+	info.Unobserved = !slices.ContainsFunc(locations, func(p place) bool { return p.Live != nil })
+	for _, p := range locations {
 		is, err := x.currentValue(ctx, p)
 		if err != nil {
 			return info, err

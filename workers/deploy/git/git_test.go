@@ -186,20 +186,25 @@ func TestSettle_UsesBranchHistory(t *testing.T) {
 	}
 }
 
+// observeTargets restarts the driver and returns its first report.
+func (c *cluster) observeTargets(t *testing.T) []events.TargetInfo {
+	c.restart() // the environment is still tracked after a restart
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	go c.driver.Guard(ctx)
+	list := c.driver.Targets()
+	for ; list == nil && ctx.Err() == nil; list = c.driver.Targets() {
+		time.Sleep(10 * time.Millisecond)
+	}
+	return list
+}
+
 func TestTargets_ReportsValueInFile(t *testing.T) {
 	c := newCluster(t, map[string]string{file: kustomization})
 	c.target["live"] = map[string]any{"url": c.url}
 	sees := func(artifact string, healthy int) {
 		t.Helper()
-		c.restart() // the environment is still tracked after a restart
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		go c.driver.Guard(ctx)
-		list := c.driver.Targets()
-		for ; list == nil && ctx.Err() == nil; list = c.driver.Targets() {
-			time.Sleep(10 * time.Millisecond)
-		}
-		if d := cmp.Diff([]events.TargetInfo{{Environment: "production", Run: "run-1", Artifact: artifact, Instances: 1, Healthy: healthy}}, list); d != "" {
+		if d := cmp.Diff([]events.TargetInfo{{Environment: "production", Run: "run-1", Artifact: artifact, Instances: 1, Healthy: healthy}}, c.observeTargets(t)); d != "" {
 			t.Error(d)
 		}
 	}
@@ -216,6 +221,15 @@ func TestTargets_ReportsValueInFile(t *testing.T) {
 	c.push(map[string]string{file: strings.Replace(before, "sha256:0", v1[27:], 1) + "\n"})
 	c.stuck.Store(true)
 	sees(v1, 0)
+}
+
+func TestTargets_WithoutLiveCheckAreUnobserved(t *testing.T) {
+	c := newCluster(t, map[string]string{file: kustomization})
+	delete(c.target, "live")
+	c.mustDo(deployInputs(v1))
+	if got := c.observeTargets(t); len(got) != 1 || got[0].Artifact != v1 || !got[0].Unobserved {
+		t.Errorf("Targets() = %+v, want one unobserved target with %s", got, v1)
+	}
 }
 
 func TestInvalidSettingsAreRejected(t *testing.T) {
