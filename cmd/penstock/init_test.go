@@ -85,7 +85,7 @@ func TestInit_WorkflowIsShort(t *testing.T) {
 // buildAndStartProject builds a project with the command that init writes for it,
 // starts the artifact on port 8123 and returns its output. tools maps program names
 // to stub shell scripts.
-func buildAndStartProject(t *testing.T, files, tools map[string]string) string {
+func buildAndStartProject(t *testing.T, files, tools map[string]string, args ...string) string {
 	t.Helper()
 	dir := t.TempDir()
 	source := filepath.Join(dir, "shop [1]") // brackets catch paths that are used as globs
@@ -140,7 +140,7 @@ func buildAndStartProject(t *testing.T, files, tools map[string]string) string {
 	}
 	list := command.([]any)
 	run(source, list[0].(string), list[1].(string), list[2].(string))
-	return run(filepath.Join(dir, "instance"), filepath.Join(source, "release.sh"))
+	return run(filepath.Join(dir, "instance"), filepath.Join(source, "release.sh"), args...)
 }
 
 // The artifact contains the application without its Git history, and unpacks into
@@ -153,6 +153,14 @@ func TestInit_ArtifactContainsOnlyApplication(t *testing.T) {
 	}
 	if left, err := os.ReadDir(os.Getenv("TMPDIR")); err != nil || len(left) > 0 {
 		t.Errorf("left behind: %v, %v", left, err)
+	}
+}
+
+func TestInit_ArtifactRunsItsArgumentsInsteadOfTheServer(t *testing.T) {
+	got := buildAndStartProject(t, map[string]string{"app.py": "if __name__ == '__main__':\n    serve()"},
+		map[string]string{"python3": `echo "${PYTHONPATH##*/}" "$#" "$@"`}, "python3", "migrate.py", "all tables")
+	if want := ".packages 2 migrate.py all tables\n"; got != want {
+		t.Errorf("the artifact printed %q, want %q", got, want)
 	}
 }
 
