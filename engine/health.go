@@ -103,7 +103,7 @@ func summarizePartitions(members []cluster.Member) (p partitionSummary) {
 		held = held.Union(m.Holds)
 		p.stopped += max(m.Halted, len(m.Stopped))
 		if len(m.Stopped) > 0 && p.firstStopReason == "" {
-			p.firstStopReason = fmt.Sprintf("partition %d: %s", m.Stopped[0].Partition, m.Stopped[0].Reason)
+			p.firstStopReason = fmt.Sprintf("partition %d: %s", m.Stopped[0].Partition, events.StoppedPartition(m.Stopped[0]).Cause())
 		}
 	}
 	p.held = held.Partitions.Len()

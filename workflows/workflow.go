@@ -108,7 +108,7 @@ type WorkflowSpec struct {
 	WorkflowShorthand `yaml:",inline"`
 
 	Extends     string             `yaml:"extends" json:"extends,omitempty"`                 // a WorkflowTemplate that this spec overrides: mappings are merged, other values are replaced, and null removes a key
-	Title       *Data              `yaml:"title" json:"title,omitempty"`                     // display name of a run; default: the workflow name and the run ID
+	Title       *Data              `yaml:"title" json:"title,omitempty"`                     // display name of a run; default: the workflow name
 	Inputs      map[string]*Input  `yaml:"inputs" json:"inputs,omitempty" validate:"dive"`   // typed inputs, which expressions read as inputs.NAME
 	Outputs     map[string]*Output `yaml:"outputs" json:"outputs,omitempty" validate:"dive"` // typed results that a parent run can read after this run succeeds
 	Triggers    []*Trigger         `yaml:"triggers" json:"triggers,omitempty" validate:"dive"`

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -46,6 +47,8 @@ func (a *app) runBackup(cmd *cobra.Command, o engine.Options, path string) error
 		path = filepath.Join(path, "penstock-"+a.now().UTC().Format("20060102T150405Z")+".tar")
 	} else if err == nil {
 		return usagef("%s already exists", path).withHint("backups never overwrite a file; specify another file or a directory")
+	} else if _, err := os.Stat(filepath.Dir(path)); errors.Is(err, os.ErrNotExist) {
+		return usagef("the directory %s does not exist", filepath.Dir(path)).withHint("create it first, or specify another path")
 	}
 	var m *engine.BackupManifest
 	err := atomicfile.Write(path, 0o600, func(f *os.File) (err error) {

@@ -52,9 +52,9 @@ func (a *app) authAddCommand(kind string) *cobra.Command {
 		Long: `Creates a credential for NAME and writes it to --out, readable only by you, or
 to stdout. It is shown only once; the server does not store the secret.
 
-A name that was used before is rejected, because its new holder could
-impersonate the previous one. Use --force to reissue the name to the same
-person.`,
+A name is rejected if it is an alias in Roles, or if it was revoked and has
+decided in an unfinished run, because its new holder could impersonate the
+previous one. Use --force to reissue the name to the same person.`,
 		Example: fmt.Sprintf(`  penstock auth %s add NAME --out NAME.json
   penstock auth %s add NAME > NAME.json`, kind, kind),
 		RunE: func(cmd *cobra.Command, arg []string) error {

@@ -79,7 +79,7 @@ process list.
 	f := cmd.Flags()
 	f.StringArrayVarP(&inputs, "input", "i", nil, "an input as `NAME=VALUE`; repeatable")
 	f.StringVar(&file, "inputs", "", "JSON `FILE` with inputs, - for stdin")
-	f.StringVar(&id, "id", "", "`ID` of the run; repeating a start with the same ID has no effect (default: a new one)")
+	f.StringVar(&id, "id", "", "`ID` of this request; repeating it returns the same run instead of starting another (default: a new one)")
 	f.BoolVarP(&wait, "wait", "w", false, "follow the run until it ends")
 	f.BoolVar(&exitStatus, "exit-status", false, "like --wait, but also exit with 6 when the run is waiting for user action")
 	return cmd
