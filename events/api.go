@@ -114,9 +114,10 @@ type SecretsNeeded struct {
 
 // GetRun identifies a run by its ID or a unique prefix of it.
 type GetRun struct {
-	Run   string `json:"run" validate:"max=200"`
-	At    int64  `json:"at,omitempty"`    // number of a record of the run to explain
-	After uint64 `json:"after,omitempty"` // return only records after this cursor, taken from next in the previous response
+	Run     string `json:"run" validate:"max=200"`
+	At      int64  `json:"at,omitempty"`                               // number of a record of the run to explain
+	Earlier int    `json:"earlier,omitempty" validate:"gte=0,lte=100"` // how many records before that one to explain too
+	After   uint64 `json:"after,omitempty"`                            // return only records after this cursor, taken from next in the previous response
 }
 
 // ListRuns lists runs, newest first.
@@ -265,7 +266,7 @@ type PersonView struct {
 	Group  string   `json:"group,omitempty"`  // a login group whose members are meant; set instead of user
 	Roles  []string `json:"roles,omitempty"`  // the roles that they would decide with
 	Can    bool     `json:"can"`              // whether their approval would count now
-	Code   string   `json:"code,omitempty"`   // why the user or group cannot decide: permission, role, author, authors, starter, excluded, decided, delegated or credential
+	Code   string   `json:"code,omitempty"`   // why the user or group cannot decide: permission, role, author, authors, starter, excluded, decided, delegated, unneeded or credential
 	Reason string   `json:"reason,omitempty"` // code as a sentence; WaitReason.Cannot has the text to show to users
 }
 
@@ -279,6 +280,7 @@ const (
 	CannotExcluded   = "excluded"   // the workflow excludes the user by name
 	CannotDecided    = "decided"    // the user has already approved
 	CannotDelegated  = "delegated"  // the user has delegated the decision
+	CannotUnneeded   = "unneeded"   // the user's approval would not meet any remaining requirement
 	CannotCredential = "credential" // the user has no credential, for example after leaving the organization
 )
 
@@ -311,6 +313,7 @@ type WhyView struct {
 	Ended   []string     `json:"ended,omitempty"`   // for a finished run, a description of how it ended
 	Locks   []KeptLock   `json:"locks,omitempty"`   // the environments that stay locked after the run has ended
 	At      *RecordWhy   `json:"at,omitempty"`      // the requested record; the other fields show the run as of that record
+	Earlier []RecordWhy  `json:"earlier,omitempty"` // the requested records before it, newest first
 	You     string       `json:"you,omitempty"`     // the caller's user name, as it appears in `can` and `cannot`
 }
 
@@ -631,6 +634,7 @@ type OutputChunk struct {
 // materials or a scan report.
 type ReadArtifact struct {
 	Digest string `json:"digest" validate:"required,max=71"` // "sha256:…"
+	Run    string `json:"run,omitempty" validate:"max=200"`  // full ID of a run that has the artifact as a report; it speeds up the permission check
 	After  uint64 `json:"after,omitempty"`                   // the value of next from the previous response
 }
 

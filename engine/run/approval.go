@@ -332,12 +332,16 @@ func (x *step) votesScope(decisions []Decision) map[string]any {
 	list := func(decision string) []any {
 		out := []any{}
 		for _, d := range activeDecisions(decisions, decision, x.now) {
-			out = append(out, map[string]any{"user": d.User, "roles": workflows.Normal(append([]string{}, d.Roles...)),
-				"comment": d.Comment, "at": fromMillis(d.At), "via": d.Via})
+			out = append(out, voteValue(d))
 		}
 		return out
 	}
 	return map[string]any{"approvals": list(events.Approve), "rejections": list(events.Reject)}
+}
+
+// voteValue returns a decision as rules read it.
+func voteValue(d Decision) map[string]any {
+	return map[string]any{"user": d.User, "roles": workflows.Normal(append([]string{}, d.Roles...)), "comment": d.Comment, "at": fromMillis(d.At), "via": d.Via}
 }
 
 // approvalOutcome returns the outcome of the open approval and whether it has

@@ -174,7 +174,7 @@ func CanApprove(d Definitions, s *State, in record.Input, now int64) bool {
 		return false
 	}
 	_, reason := x.checkDecisionAllowed(x.s.Open, x.in.Decide, roles, instead)
-	return reason == ""
+	return reason == "" && x.newVoteAnalysis(x.s.Open).counts(x.in.By, roles)
 }
 
 // Concerns reports whether a run has entered an environment or is waiting to enter

@@ -46,6 +46,8 @@ func (x *step) stableIneligibleReason(a *Approval, code, who string, roles []str
 		return who + " is excluded from this approval by the workflow"
 	case events.CannotDecided:
 		return who + " has approved already"
+	case events.CannotUnneeded:
+		return unneededReason(who)
 	case events.CannotDelegated:
 		decision, _ := latestDecision(a.Said, x.canonicalVoter(who))
 		return fmt.Sprintf("%s has delegated the decision to %s", who, decision.To)

@@ -212,6 +212,10 @@ func (x *step) addEligibleApprovers(a *Approval, r *events.WaitReason) {
 	if x.summaryOnly {
 		return
 	}
+	counts := func(string, []string) bool { return true }
+	if x.forQuery || x.s.Core >= coreVersionNeededApprovers {
+		counts = x.newVoteAnalysis(a).counts
+	}
 	for _, who := range sortedKeys(x.knownUsers()) {
 		known := x.canonicalVoter(who)
 		roles, _ := x.effectiveRoles(a, known, x.d.Now.RolesOf(who))
@@ -220,6 +224,8 @@ func (x *step) addEligibleApprovers(a *Approval, r *events.WaitReason) {
 			code, why = events.CannotDecided, who+" has already approved"
 		} else if word, _ := latestDecision(a.Said, known); why == "" && word.Decision == events.Delegate {
 			code, why = events.CannotDelegated, fmt.Sprintf("%s has delegated the decision to %s", who, word.To)
+		} else if why == "" && !counts(known, roles) {
+			code, why = events.CannotUnneeded, unneededReason(who)
 		}
 		if why == "" {
 			r.Can = append(r.Can, who)
@@ -233,7 +239,7 @@ func (x *step) addEligibleApprovers(a *Approval, r *events.WaitReason) {
 	for _, doc := range x.d.Now.Roles {
 		for _, name := range sortedKeys(doc.Spec.Roles) {
 			for _, group := range doc.Spec.Roles[name].Groups {
-				if text := "members of " + group; x.ineligibleReason(a, "", []string{name}) == "" && !slices.Contains(r.Can, text) {
+				if text := "members of " + group; x.ineligibleReason(a, "", []string{name}) == "" && !slices.Contains(r.Can, text) && counts("", []string{name}) {
 					r.Can = append(r.Can, text)
 					if x.forQuery {
 						r.People = append(r.People, events.PersonView{Group: group, Roles: []string{name}, Can: true})

@@ -122,7 +122,7 @@ const maxDelegatesTried = 10
 func possibleDelegates(waiting []events.WaitReason, from string) (users []string) {
 	for _, w := range waiting {
 		for _, p := range w.People {
-			eligible := p.Can || slices.Contains([]string{events.CannotRole, events.CannotPermission, events.CannotDecided, events.CannotCredential}, p.Code)
+			eligible := p.Can || slices.Contains([]string{events.CannotRole, events.CannotPermission, events.CannotDecided, events.CannotUnneeded, events.CannotCredential}, p.Code)
 			if eligible && p.User != "" && p.User != from && len(users) < maxDelegatesTried {
 				users = append(users, p.User)
 			}
