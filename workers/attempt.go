@@ -234,6 +234,7 @@ func (a *attempt) execute(ctx context.Context) events.Result {
 	leases := secret.NewLeases(note)
 	result := a.handle(leases.Attach(traceparent.With(ctx, a.task.Trace)), &Job{Task: a.unmasked(), Dir: dir, Stdout: out.writer("stdout"), Stderr: out.writer("stderr"),
 		Note: note, leases: leases, Artifacts: a.w.Conn.Artifacts(), Progress: a.setProgress, rest: a.rest,
+		masker: a.blanker.Load,
 		maskSecrets: func(values map[string]string) {
 			a.blanker.Store(blank.New(a.secrets, values))
 			out.setMasker(a.blanker.Load())

@@ -20,6 +20,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/workers/internal/blank"
 	"github.com/penstock-cd/penstock/workers/internal/secret"
 )
 
@@ -61,8 +62,18 @@ type Job struct {
 	secrets     map[string]string       // cached result of Secrets
 	leases      *secret.Leases          // renews dynamic secrets; nil outside of a Worker
 	maskSecrets func(map[string]string) // masks the values in later output; nil outside of a Worker
+	masker      func() *blank.Blanker   // nil outside of a Worker
 	privateDir  func() (string, error)  // returns a directory that is removed with the task; nil outside of a Worker
 	rest        func()                  // see Rest; nil outside of a Worker
+}
+
+// MaskSecrets returns text with the task's secrets masked. Output and results are masked
+// automatically, but artifacts are not.
+func (j *Job) MaskSecrets(text string) string {
+	if j.masker == nil {
+		return text
+	}
+	return j.masker().Text(text)
 }
 
 // Rest marks the task as only waiting from now on, for a person or another

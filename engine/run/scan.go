@@ -12,7 +12,7 @@ const coreVersionScanCoverage = 18
 // ignoresOutput reports whether a built-in kind did not have an output yet when the run
 // started. An older engine dropped it from a newer worker's result, so a replay must too.
 func (x *step) ignoresOutput(kind, name string) bool {
-	return x.s.Core < coreVersionScanCoverage && kind == "scan" && (name == "checked" || name == "unchecked")
+	return x.s.Core < coreVersionScanCoverage && (kind == "scan" && (name == "checked" || name == "unchecked") || kind == "test" && name == "report")
 }
 
 // gateScanWarnings returns warnings about unchecked scans among the branches of st and

@@ -11,11 +11,12 @@
 //	                    "junit": it writes JUnit XML; the default is junit if report is set
 //	report              the JUnit file, or a pattern with *, ? and ** (any directories),
 //	                    relative to the root of the checkout
+//	saveReport          store the JUnit files or the go test events as a ZIP artifact
 //	suite, url          passed to the command as PENSTOCK_SUITE and PENSTOCK_URL
 //
 // Outputs: passed, failed and skipped are test counts; failures names the first
 // 100 failed tests; coverage is a percentage; durationMs covers only the
-// command.
+// command; report is the digest of the saved report.
 //
 // A test is anything that go test -v prints a result for, including both
 // subtests and their parents, so the counts match what users see in a terminal.
@@ -87,6 +88,7 @@ type inputs struct {
 	Report     string   `json:"report"`
 	Suite      string   `json:"suite"`
 	URL        string   `json:"url"`
+	SaveReport bool     `json:"saveReport"`
 }
 
 // Do runs the tests.
@@ -132,8 +134,16 @@ func (h *handler) test(ctx context.Context, job *workers.Job) (map[string]any, e
 	for _, name := range r.flaky {
 		fmt.Fprintf(job.Note, "flaky: %s failed, then passed on a rerun\n", name)
 	}
-	return map[string]any{"passed": r.passed, "failed": r.failed, "skipped": r.skipped, "coverage": coverage,
-		"failures": r.names(), "durationMs": o.took.Milliseconds()}, nil
+	outputs := map[string]any{"passed": r.passed, "failed": r.failed, "skipped": r.skipped, "coverage": coverage,
+		"failures": r.names(), "durationMs": o.took.Milliseconds()}
+	if in.SaveReport {
+		if digest, err := saveReport(ctx, job, in, src.Dir, &o.events); err != nil { // the counts are still valid
+			fmt.Fprintf(job.Note, "the report was not saved: %v\n", err)
+		} else {
+			outputs["report"] = digest
+		}
+	}
+	return outputs, nil
 }
 
 func parseInputs(job *workers.Job) (in inputs, err error) {
@@ -202,6 +212,7 @@ func (h *handler) plan(ctx context.Context, job *workers.Job, in inputs, src *gi
 // commandResult is the result of running the test command.
 type commandResult struct {
 	goTest *goReader
+	events eventBuffer // the output of go test, if it is to be saved
 	tail   proc.Tail
 	err    error // why the command failed
 	took   time.Duration
@@ -215,6 +226,8 @@ func (h *handler) run(ctx context.Context, job *workers.Job, in inputs, p plan) 
 	stdout := io.Writer(o.goTest)
 	if in.Format == formatJUnit {
 		stdout = shown
+	} else if in.SaveReport {
+		stdout = io.MultiWriter(&o.events, stdout)
 	}
 	start := time.Now()
 	o.err = proc.Run(ctx, proc.Command{Args: p.command, Dir: p.dir, Env: p.env, Grace: h.Grace,

@@ -4,6 +4,7 @@ package blank
 import (
 	"encoding/base64"
 	"encoding/json"
+	"html"
 	"net/url"
 	"slices"
 	"strings"
@@ -71,6 +72,13 @@ func sensitiveParts(secret string) (found []string) {
 	return found
 }
 
+// The ways in which test reports escape text.
+var (
+	escapeXMLText      = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
+	escapeXMLQuotes    = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", `"`, "&quot;")
+	escapeXMLAttribute = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", `"`, "&quot;", "'", "&apos;")
+)
+
 // addEncodings adds a pattern for each encoding of text.
 func (b *Blanker) addEncodings(text string) {
 	b.add(text)
@@ -79,7 +87,8 @@ func (b *Blanker) addEncodings(text string) {
 			b.add(line)
 		}
 	}
-	for _, f := range []func(string) string{url.QueryEscape, url.PathEscape, escapeUserInfo, escapeURIComponent, escapeJSON, escapePlainJSON} {
+	for _, f := range []func(string) string{url.QueryEscape, url.PathEscape, escapeUserInfo, escapeURIComponent, escapeJSON, escapePlainJSON,
+		html.EscapeString, escapeXMLText.Replace, escapeXMLQuotes.Replace, escapeXMLAttribute.Replace} {
 		b.add(f(text))
 	}
 	for _, e := range []*base64.Encoding{base64.RawStdEncoding, base64.RawURLEncoding} {
