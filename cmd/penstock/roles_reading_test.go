@@ -105,6 +105,7 @@ var readRequests = []apiRequest{
 	{"run.eval", `{"run":"RUN","expression":"state"}`, "GET /v1/runs/RUN/eval?expression=state", "", "workflow", "waiting", "", canReadRun},
 	{"run.verify", `{"run":"RUN"}`, "GET /v1/runs/RUN/verify", "", "workflow", "waiting", "", canReadRun},
 	{"run.changes", `{"run":"RUN"}`, "GET /v1/runs/RUN/changes", "", "workflow", "waiting", "", canReadRun},
+	{"run.results", `{"run":"RUN"}`, "GET /v1/runs/RUN/results", "", "workflow", "waiting", "", canReadRun},
 	{"workflow.drawing", `{"run":"RUN"}`, "GET /v1/runs/RUN/drawing", "", "workflow", "waiting", "", canReadRun},
 	{"event.list", `{"run":"RUN","whole":true}`, "", "", "workflow", "waiting", "", canReadRun},
 	{"run.reviews", `{}`, "GET /v1/reviews", "", "payroll", "unreviewed", "RUN", canReadRun},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -32,7 +33,12 @@ the transition taken. Run penstock audit show RUN to list the records.`,
 			if cmd.Flags().Changed("at") && at < 1 {
 				return usagef("--at must be at least 1")
 			}
-			return fetchAndPrint(cmd.Context(), a, events.VerbWhy, events.GetRun{Run: arg[0], At: at}, a.printWhy)
+			return fetchAndPrint(cmd.Context(), a, events.VerbWhy, events.GetRun{Run: arg[0], At: at}, func(why events.WhyView) {
+				a.printWhy(why)
+				if at == 0 && why.Run.Status == "done" && why.Run.Outcome != events.Succeeded {
+					a.printFailedTests(cmd.Context(), why.Run.ID)
+				}
+			})
 		},
 	}
 	cmd.Flags().Int64Var(&at, "at", 0, "explain the record with this `NUMBER`")
@@ -65,6 +71,31 @@ func (a *app) printWhy(why events.WhyView) {
 	a.printUndelivered(why.Run.Untold)
 	if len(why.Ended) > 0 {
 		a.printNote("to explain a record: penstock why %s --at NUMBER (the last is %d)", why.Run.ID, why.Run.Records)
+	}
+}
+
+// maxFailedTestLines is how many failed tests penstock why names.
+const maxFailedTestLines = 10
+
+// printFailedTests prints the counts and names of a run's failed tests.
+func (a *app) printFailedTests(ctx context.Context, run string) {
+	var results events.RunResults
+	if _, err := a.sendRequest(ctx, events.VerbResults, events.GetResults{Run: run}, &results); err != nil {
+		return // an older server cannot report them
+	}
+	remaining := maxFailedTestLines
+	for _, t := range results.Tests {
+		if t.Failed == 0 {
+			continue
+		}
+		fmt.Fprintf(a.stdout, "  %s: %s\n", oneLine(t.State), render.Tests(t.Passed, t.Failed))
+		names := t.Failures[:min(len(t.Failures), remaining)]
+		for _, name := range names {
+			fmt.Fprintf(a.stdout, "    %s\n", oneLine(name))
+		}
+		if remaining -= len(names); len(names) > 0 && len(names) < t.Failed {
+			fmt.Fprintf(a.stdout, "    and %d more\n", t.Failed-len(names))
+		}
 	}
 }
 

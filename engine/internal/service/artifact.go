@@ -15,8 +15,10 @@ import (
 
 // readArtifact returns one part of a stored artifact.
 func (s *Service) readArtifact(ctx context.Context, who Principal, req events.ReadArtifact) (*events.ArtifactPart, error) {
-	if err := s.checkMayReadArtifact(ctx, who, req.Digest); err != nil {
-		return nil, err
+	if req.Run == "" || !s.hasReport(ctx, who, req.Run, req.Digest) {
+		if err := s.checkMayReadArtifact(ctx, who, req.Digest); err != nil {
+			return nil, err
+		}
 	}
 	part, err := s.artifacts.Part(ctx, req.Digest, req.After)
 	if errors.Is(err, bus.ErrNoArtifact) {

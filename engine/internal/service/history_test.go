@@ -68,8 +68,13 @@ func (d *fakeDeployWorker) completeDeploy(run, artifact string) {
 // the lock. It returns the history and its artifacts, newest first.
 func (d *fakeDeployWorker) awaitHistory(newest string) (artifacts []string, h events.History) {
 	d.Helper()
+	return d.awaitHistoryOf("place", newest)
+}
+
+func (d *fakeDeployWorker) awaitHistoryOf(environment, newest string) (artifacts []string, h events.History) {
+	d.Helper()
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
-		d.asAdmin(events.VerbEnvHistory, events.ReadHistory{Environment: "place"}, &h)
+		d.asAdmin(events.VerbEnvHistory, events.ReadHistory{Environment: environment}, &h)
 		if len(h.Deployments) == 0 || h.Deployments[0].Artifact != newest {
 			continue
 		}

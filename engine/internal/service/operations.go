@@ -94,7 +94,7 @@ var Operations = []Operation{
 	{Verb: events.VerbWhy, contract: handledBy((*Service).explainRun), Reads: true, HTTP: []Route{
 		{ID: "explain-run", Path: "GET /v1/runs/{run}/why", Summary: "Explain a run",
 			About:    "Explains what a run is waiting for: the rule, what is satisfied, what is missing and who can act. For a finished run, explains how it ended. With at, explains one record: each condition that was evaluated and the values that it read.",
-			Fields:   "at",
+			Fields:   "at earlier",
 			Answered: object{"run": exampleRun, "short": exampleSummary, "waiting": []any{exampleWait}}},
 	}},
 	{Verb: events.VerbEval, contract: handledBy((*Service).evalExpression), Reads: true, HTTP: []Route{
@@ -110,6 +110,14 @@ var Operations = []Operation{
 				"deployed": "8d1c0b2", "commit": "4f3f3a4", "total": 1, "complete": true, "commits": []any{object{"commit": "4f3f3a4", "subject": "Round totals to the cent", "author": "ana"}}}}}},
 	}},
 	{Verb: events.VerbCommitStatus, contract: handledBy((*Service).getCommitStatus), Reads: true},
+	{Verb: events.VerbResults, contract: handledBy((*Service).getRunResults), Reads: true, HTTP: []Route{
+		{ID: "get-run-results", Path: "GET /v1/runs/{run}/results", Summary: "Get the test and scan results of a run",
+			About: "Returns the failed tests, findings, reports and earlier deployments of the run's artifacts, including those of related runs. Each finding is compared with the live version that the run would replace.",
+			Answered: object{"run": exampleID, "environments": []any{"production"},
+				"tests": []any{object{"run": exampleID, "state": "verify.test", "passed": 211, "failed": 1, "failures": []any{"TestRounding"}}},
+				"scans": []any{object{"run": exampleID, "state": "verify.scan", "checked": true, "critical": 0, "high": 1, "total": 1,
+					"findings": []any{object{"rule": "CVE-2026-2000", "severity": "high", "status": "new"}}}}}},
+	}},
 	{Verb: events.VerbDecide, contract: handledBy((*Service).decideApproval), HTTP: []Route{
 		{ID: "approve-run", Path: "POST /v1/runs/{run}/approve", Summary: "Approve",
 			About:  "Approves the open approval of a run. The content field identifies what the user reviewed, so that nothing else is approved. A denial, such as for an author of the change, is recorded with its reason.",

@@ -33,8 +33,8 @@ func (s *Service) findRunSource(ctx context.Context, d run.Definitions, st *run.
 		switch {
 		case st.Parent != nil:
 			starter = st.Parent.Run
-		case st.Cause != nil && strings.HasPrefix(st.Cause.Source, "/penstock/workflow/"):
-			starter = st.Cause.Source[strings.LastIndexByte(st.Cause.Source, '/')+1:]
+		case startingRun(st) != "":
+			starter = startingRun(st)
 		case st.Cause != nil:
 			e, err := s.triggerEventSource(ctx, st)
 			if err != nil {
@@ -60,6 +60,14 @@ func (s *Service) findRunSource(ctx context.Context, d run.Definitions, st *run.
 		return nil, nil
 	}
 	return &found, nil
+}
+
+// startingRun returns the ID of the run whose event started st, or "".
+func startingRun(st *run.State) string {
+	if st.Cause == nil || !strings.HasPrefix(st.Cause.Source, "/penstock/workflow/") {
+		return ""
+	}
+	return st.Cause.Source[strings.LastIndexByte(st.Cause.Source, '/')+1:]
 }
 
 // promotedSource returns the source of the artifact that a run promotes between

@@ -75,6 +75,15 @@ func (s *Service) explainRecord(ctx context.Context, who Principal, req events.G
 	}
 	view := run.Explain(d.For(st), st, n, r.T)
 	view.At = run.ExplainRecord(d, r)
+	for _, e := range slices.Backward(list[max(0, n-1-int64(req.Earlier)) : n-1]) {
+		if r, st, err = decodeRunRecord(e.Data); err != nil {
+			return nil, err
+		}
+		if d, err = s.Definitions(st.Catalog, r.Catalog, st.Workflow); err != nil {
+			return nil, err
+		}
+		view.Earlier = append(view.Earlier, *run.ExplainRecord(d, r))
+	}
 	return &view, nil
 }
 
