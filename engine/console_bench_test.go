@@ -16,6 +16,7 @@ var benchmarkedPages = []struct{ name, path, want string }{
 	{"home", "/", "service"},
 	{"run-waiting", "/runs/WAITING", "service0-production"},
 	{"run-finished", "/runs/FINISHED", "Succeeded"},
+	{"run-results", "/runs/WAITING/results", "Results"},
 	{"run-record", "/runs/FINISHED/record", "staging"},
 
 	{"environments", "/environments", "service0"},

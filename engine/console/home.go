@@ -23,14 +23,21 @@ type homeBody struct {
 	Last   *events.RunView  // the newest finished run
 	Closed []environmentInfo
 	Open   int // number of environments that accept deployments
+
+	MoreMine    bool // the user has active runs that are not in Mine
+	OtherFailed int  // number of runs that failed since yesterday and are not in Failed
+	MoreClosed  int  // number of closed environments that are not in Closed
 }
 
 // maxHomeRuns limits both the runs that the home page loads per status and the
 // pending approvals that it shows.
 const maxHomeRuns = 50
 
-// maxOtherRuns is the maximum number of other users' active runs on the home page.
+// maxOtherRuns limits each list of active runs on the home page.
 const maxOtherRuns = 10
+
+// maxClosedEnvironments limits the frozen, held and closed environments on the home page.
+const maxClosedEnvironments = 6
 
 func homePage(v *userRequest) page {
 	p := page{Name: "home", Tab: "/", Command: "penstock runs"}
@@ -45,7 +52,7 @@ func homePage(v *userRequest) page {
 			return p
 		}
 	}
-	environments := queryRequired[events.Environments](v, events.VerbEnvironments, nil)
+	environments := queryRequired[events.Environments](v, events.VerbEnvironments, events.ListEnvironments{Brief: true})
 	asks, err := v.listPendingRuns()
 	if err != nil {
 		v.pageErr = err
@@ -73,7 +80,7 @@ func homePage(v *userRequest) page {
 	slices.SortStableFunc(asks, compareByDeadline)
 	b.More = max(0, len(asks)-maxHomeRuns)
 	p.Waits = b.More
-	for _, a := range v.loadPendingApprovals(asks[:len(asks)-b.More], environments.Environments) {
+	for _, a := range v.loadPendingApprovals(asks[:len(asks)-b.More]) {
 		if a.You || a.Soon() {
 			b.Asks = append(b.Asks, a)
 		} else {
@@ -86,9 +93,10 @@ func homePage(v *userRequest) page {
 	if len(approved) > 0 {
 		b.Query = "?" + url.Values{"approved": approved}.Encode()
 	}
+	p.Title = b.pageTitle(p.Waits)
 	b.Going = b.Going[:min(len(b.Going), maxOtherRuns)]
-	yesterday := time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, -1)
-	b.Failed = slices.DeleteFunc(lists[events.Failed], func(r events.RunView) bool { return r.EndedAt == nil || r.EndedAt.Before(yesterday) })
+	b.Failed, b.OtherFailed = v.recentFailures(lists[events.Failed])
+	b.Mine, b.MoreMine = b.Mine[:min(len(b.Mine), maxOtherRuns)], len(b.Mine) > maxOtherRuns
 	if len(lists["done"]) > 0 {
 		b.Last = &lists["done"][0]
 	}
@@ -99,7 +107,8 @@ func homePage(v *userRequest) page {
 			b.Closed = append(b.Closed, environmentInfo{EnvironmentView: e})
 		}
 	}
-	p.Title, p.Body, p.Address = b.pageTitle(p.Waits), b, "/"+b.Query
+	b.Closed, b.MoreClosed = b.Closed[:min(len(b.Closed), maxClosedEnvironments)], max(0, len(b.Closed)-maxClosedEnvironments)
+	p.Body, p.Address = b, "/"+b.Query
 	return p
 }
 

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"fmt"
 	"net/url"
 	"slices"
 	"sync"
@@ -21,23 +20,19 @@ type pendingApproval struct {
 	Unusual  bool // the user must open the run before approving it
 }
 
-// approvalFact is one line of information about the change to approve, such as its
-// test results.
-type approvalFact struct{ Icon, Class, Text string }
-
 // maxDetailedApprovals is the maximum number of runs for which the home page loads
 // approval details.
 const maxDetailedApprovals = 12
 
 // loadPendingApprovals returns a pendingApproval for each run and fills in the
-// first ones concurrently. envs is the current state of all environments.
-func (v *userRequest) loadPendingApprovals(runs []events.RunView, envs []events.EnvironmentView) []*pendingApproval {
+// first ones concurrently.
+func (v *userRequest) loadPendingApprovals(runs []events.RunView) []*pendingApproval {
 	all := make([]*pendingApproval, len(runs))
 	var wg sync.WaitGroup
 	for i, r := range runs {
 		all[i] = &pendingApproval{RunView: r, Need: render.Sentence(statusReason(r)), Unusual: true}
 		if i < maxDetailedApprovals {
-			wg.Go(func() { v.loadApprovalDetails(all[i], envs) })
+			wg.Go(func() { v.loadApprovalDetails(all[i]) })
 		}
 	}
 	wg.Wait()
@@ -46,7 +41,7 @@ func (v *userRequest) loadPendingApprovals(runs []events.RunView, envs []events.
 
 // loadApprovalDetails fills in the approval, decisions and facts of a. It leaves a
 // unchanged if the run cannot be read.
-func (v *userRequest) loadApprovalDetails(a *pendingApproval, envs []events.EnvironmentView) {
+func (v *userRequest) loadApprovalDetails(a *pendingApproval) {
 	run, why := tryQueryRun[events.RunView](v, events.VerbGet, a.ID), tryQueryRun[events.WhyView](v, events.VerbWhy, a.ID)
 	if run == nil || why == nil {
 		return
@@ -61,7 +56,7 @@ func (v *userRequest) loadApprovalDetails(a *pendingApproval, envs []events.Envi
 		return
 	}
 	w := a.Approval.WaitReason
-	a.Need = render.Sentence(render.Wait(&w, serverClock())[0]) // use only the first sentence; warnings are shown separately
+	a.Need = describeWait(w)[0] // the rest is shown as facts or on the run's page
 	a.Unusual = len(b.Run.Glass) > 0 || w.Content == ""
 	a.Said = "No decisions yet."
 	var approved []string
@@ -75,127 +70,19 @@ func (v *userRequest) loadApprovalDetails(a *pendingApproval, envs []events.Envi
 	if len(approved) > 0 {
 		a.Said = render.And(approved) + " approved."
 	}
-	for _, warning := range w.Warnings {
-		a.addFact(true, "warn", warning)
-	}
-	if len(w.Inputs) > 0 {
-		a.addFact(false, "person", render.ApprovalInputs(w.Inputs, w.Values))
-		a.Unusual = true // the form is only on the run's page
-	}
-	for _, p := range w.Plans {
-		a.addFact(p.Deleted > 0, "commit", render.Plan(p))
-		a.Unusual = true // the diffs are only on the run's page
-	}
-	a.addCommitFacts(v, &b)
-	a.addCheckFacts(v, &b, envs)
-}
-
-func (a *pendingApproval) addFact(bad bool, icon, text string) {
-	f := approvalFact{icon, "", text}
-	if icon == "check" {
-		f.Class = "good"
-	}
-	if bad {
-		f.Icon, f.Class, a.Unusual = "warn", "bad", true
-	}
-	a.Facts = append(a.Facts, f)
-}
-
-// addCommitFacts adds a summary of the changes that the run would deploy.
-func (a *pendingApproval) addCommitFacts(v *userRequest, b *runBody) {
-	changes, _ := queryService[events.Changes](v, events.VerbChanges, events.AskChanges{Run: a.ID})
-	for _, c := range changes.Changes {
-		if !slices.Contains(a.Approval.Environments, c.Environment) || c.Total == 0 && !c.Back {
-			continue
-		}
-		if c.Back {
-			a.addFact(true, "undo", "rolls back to an earlier commit")
-			return
-		}
-		var authors []string
-		for _, commit := range c.Commits {
-			if !slices.Contains(authors, commit.Author) {
-				authors = append(authors, commit.Author)
-			}
-		}
-		a.addFact(false, "commit", fmt.Sprintf("%s by %s", render.Count(c.Total, "commit"), render.And(render.Limit(authors, 4))))
-		return
-	}
-	if c := b.Commit(); c != "" {
-		text := "commit " + shortID(c)
+	results := loadResults(v, a.ID, true)
+	if c := b.Commit(); c != "" && len(results.commitFacts()) == 0 {
+		a.Facts = append(a.Facts, approvalFact{Icon: "commit", Text: "commit " + shortID(c)})
 		if len(b.Run.Authors) > 0 {
-			text += " by " + render.And(render.Limit(b.Run.Authors, 4))
-		}
-		a.addFact(false, "commit", text)
-	}
-}
-
-// addCheckFacts adds the run's test and scan results. Scan findings are compared
-// with those of the version that is live in the target environment.
-func (a *pendingApproval) addCheckFacts(v *userRequest, b *runBody, envs []events.EnvironmentView) {
-	current := sumCheckResults(&b.Run)
-	if current.tested {
-		if a.addFact(current.failed > 0, "check", render.Count(current.passed, "test")); current.failed > 0 {
-			a.Facts[len(a.Facts)-1].Text = fmt.Sprintf("%d of %d tests failed", current.failed, current.passed+current.failed)
+			a.Facts[0].Text += " by " + render.And(render.Limit(b.Run.Authors, 4))
 		}
 	}
-	if !current.scanned {
-		return
+	a.Facts = append(a.Facts, approvalFacts(&w, results)...)
+	if len(w.Inputs) > 0 {
+		a.Facts = append(a.Facts, approvalFact{Icon: "person", Text: render.ApprovalInputs(w.Inputs, w.Values)})
 	}
-	for _, warning := range current.unchecked {
-		if !slices.Contains(a.Approval.Warnings, warning) {
-			a.addFact(true, "warn", warning)
-		}
-	}
-	severe := current.critical + current.high
-	if severe == 0 {
-		if len(current.unchecked) == 0 {
-			a.addFact(false, "check", "no high-severity findings")
-		}
-		return
-	}
-	text := render.Count(severe, "high-severity finding")
-	for _, e := range envs {
-		if !slices.Contains(a.Approval.Environments, e.Name) || e.Run == "" {
-			continue
-		}
-		if r, err := queryService[events.RunView](v, events.VerbGet, events.GetRun{Run: e.Run}); err == nil {
-			if was := sumCheckResults(&r); was.scanned && len(current.unchecked) == 0 && current.critical <= was.critical && current.high <= was.high {
-				a.addFact(false, "check", text+", no more than in "+e.Name)
-				return
-			}
-		}
-	}
-	a.addFact(true, "warn", text+": review before approving")
-}
-
-// checkResults are the test and scan totals of a run, read from the outputs that the
-// built-in task kinds have in common.
-type checkResults struct {
-	tested, scanned                bool
-	passed, failed, critical, high int
-	unchecked                      []string // warnings about scans that did not check for vulnerabilities
-}
-
-func sumCheckResults(r *events.RunView) (sum checkResults) {
-	latest := map[string]any{} // only the last visit of each state counts
-	for _, s := range r.Path {
-		latest[s.State] = s.Outputs
-	}
-	sum.unchecked = render.UncheckedScans(latest)
-	for _, v := range latest {
-		outputs, _ := v.(map[string]any)
-		for _, o := range withBranchOutputs(outputs) {
-			number := func(name string) int { n, _ := o[name].(float64); return int(n) }
-			if _, ok := o["passed"].(float64); ok {
-				sum.tested, sum.passed, sum.failed = true, sum.passed+number("passed"), sum.failed+number("failed")
-			}
-			if _, ok := o["critical"].(float64); ok {
-				sum.scanned, sum.critical, sum.high = true, sum.critical+number("critical"), sum.high+number("high")
-			}
-		}
-	}
-	return sum
+	// Inputs and the diffs of plans are only on the run's page.
+	a.Unusual = a.Unusual || len(w.Inputs)+len(w.Plans) > 0 || slices.ContainsFunc(a.Facts, approvalFact.needsAttention)
 }
 
 // Soon reports whether the user has approved and can still undo the approval.

@@ -3,6 +3,7 @@ package console
 import (
 	"encoding/json"
 	"net/url"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -12,12 +13,12 @@ import (
 )
 
 // fakeWithPendingApproval returns a service with one run that is waiting for marta.
-// outputs are its test and scan results. If decided is true, she has just approved
-// it. Submitted decisions are stored in submitted.
-func fakeWithPendingApproval(outputs map[string]any, decided bool, submitted *events.Decide) fakeService {
+// If decided is true, she has just approved it.
+// Submitted decisions are stored in submitted.
+func fakeWithPendingApproval(decided bool, submitted *events.Decide) fakeService {
 	r := events.RunView{ID: "r1", Title: "round totals", Status: "waiting", State: "approve", You: !decided, Short: "in other words",
 		Seats: []events.SeatView{{Role: "release-manager", Count: 2, Taken: 1}}, SeatsFor: []string{"production"},
-		Path: []events.Step{{State: "verify", Outputs: outputs}, {State: "approve", Kind: "approval", Visit: 1}}}
+		Path: []events.Step{{State: "verify"}, {State: "approve", Kind: "approval", Visit: 1}}}
 	if decided {
 		r.Decisions = []events.DecisionView{{By: "marta", Decision: events.Defer, State: "approve", Visit: 1, From: new(time.Now().Add(9 * time.Second))}}
 	} else {
@@ -26,13 +27,8 @@ func fakeWithPendingApproval(outputs map[string]any, decided bool, submitted *ev
 	waits := events.WaitReason{What: "approval", State: "approve", Content: "sha256:1", Environments: []string{"production"}, Can: []string{"marta"}, Seats: r.Seats, Missing: []string{render.MissingApprovals(r.Seats[0])},
 		Rules: []events.RuleReason{{Name: "quorum", Missing: "needs 1 more approval from release-manager"}}}
 	return fakeService{
-		events.VerbList: listRunsByStatus(map[string][]events.RunView{"waiting": {r}}),
-		events.VerbGet: func(body []byte) any {
-			if strings.Contains(string(body), "before") { // the run that is live in production
-				return events.RunView{Path: []events.Step{{State: "scan", Outputs: map[string]any{"critical": 0, "high": 2}}}}
-			}
-			return r
-		},
+		events.VerbList:         listRunsByStatus(map[string][]events.RunView{"waiting": {r}}),
+		events.VerbGet:          r,
 		events.VerbWhy:          events.WhyView{Run: r, You: "marta", Waiting: []events.WaitReason{waits}},
 		events.VerbChanges:      events.Changes{Changes: []events.ChangeView{{Environment: "production", Total: 2, Commits: []events.Commit{{Author: "ana"}, {Author: "kofi"}}}}},
 		events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "production", Run: "before", Open: true}}},
@@ -47,28 +43,79 @@ func fakeWithPendingApproval(outputs map[string]any, decided bool, submitted *ev
 
 func TestHome_OffersApproveOnlyWithoutWarnings(t *testing.T) {
 	t.Parallel()
+	scan := func(change func(*events.ScanResult), statuses ...string) events.RunResults {
+		s := events.ScanResult{Checked: true, High: len(statuses), Total: len(statuses)}
+		for _, status := range statuses {
+			s.Findings = append(s.Findings, events.Finding{Rule: "CVE", Severity: "high", Status: status})
+		}
+		if change != nil {
+			change(&s)
+		}
+		return events.RunResults{Scans: []events.ScanResult{s}}
+	}
+	staged := func(d events.PriorDeployment, status string) events.RunResults {
+		d.Environment, d.Deployment.Status = "staging", status
+		return events.RunResults{Deployments: []events.PriorDeployment{d}}
+	}
 	for _, c := range []struct {
-		outputs map[string]any
+		results events.RunResults
 		approve bool
 		fact    string
 	}{
-		{map[string]any{"passed": 212, "failed": 0}, true, "212 tests"},
-		{map[string]any{"passed": 211, "failed": 1}, false, "1 of 212 tests failed"},
-		{map[string]any{"scan": map[string]any{"critical": 0, "high": 2}}, true, "2 high-severity findings, no more than in production"},
-		{map[string]any{"scan": map[string]any{"critical": 0, "high": 3}}, false, "3 high-severity findings: review before approving"},
-		{map[string]any{"scan": map[string]any{"critical": 0, "high": 0}}, true, "no high-severity findings"},
-		{map[string]any{"scan": map[string]any{"critical": 0, "high": 0, "checked": true}}, true, "no high-severity findings"},
-		{map[string]any{"scan": map[string]any{"critical": 0, "high": 0, "checked": false, "unchecked": "no database"}}, false, "Vulnerabilities were not checked"},
-		{map[string]any{"scan": map[string]any{"critical": 0, "high": 2, "checked": false}}, false, "2 high-severity findings: review before approving"},
-		{map[string]any{"scan": map[string]any{"critical": 0, "high": 0, "tools": []any{"builtin"}, "report": "sha256:1"}}, false, "the worker did not report whether"},
+		{events.RunResults{Tests: []events.TestResult{{Passed: 200}, {Passed: 12}}}, true, "212 tests passed"},
+		{events.RunResults{Tests: []events.TestResult{{Passed: 211, Failed: 1}}}, false, "1 of 212 tests failed"},
+		{events.RunResults{Tests: []events.TestResult{{Skipped: 3}}}, false, "no tests ran"},
+		{scan(nil), true, "no high-severity findings"},
+		{scan(nil, events.FindingLive, events.FindingLive), true, "2 high-severity findings already live in production"},
+		{scan(nil, events.FindingLive, events.FindingNew), false, "1 new high-severity finding"},
+		{scan(nil, events.FindingUnknown), false, "1 high-severity finding that may be new"},
+		{scan(nil, "from a newer server"), false, "1 high-severity finding that may be new"},
+		{scan(func(s *events.ScanResult) { s.Critical, s.Total = 1, 2 }, events.FindingLive), false, "1 high-severity finding that may be new"},
+		{scan(func(s *events.ScanResult) { s.Total = 300 }), false, "the list of findings is incomplete"},
+		{scan(func(s *events.ScanResult) { s.Unknown = events.ScanOtherScanner }), false, "scanned with different tools"},
+		{scan(func(s *events.ScanResult) { s.Checked = false }), false, "vulnerabilities were not checked"},
+		{events.RunResults{Scans: scan(nil).Scans, Warnings: []string{"State scan2 failed"}}, false, "State scan2 failed"},
+		{staged(events.PriorDeployment{}, events.DeploymentLive), true, "live in staging"},
+		{staged(events.PriorDeployment{Instances: 2, Healthy: 1}, events.DeploymentLive), false, "had problems in staging"},
+		{staged(events.PriorDeployment{Revoked: true}, events.DeploymentLive), false, "had problems in staging"},
+		{staged(events.PriorDeployment{}, events.DeploymentRolledBack), false, "had problems in staging"},
 	} {
-		body := httpGet(newTestConsole(fakeWithPendingApproval(c.outputs, false, nil)), "marta's", "/").Body.String()
+		f := fakeWithPendingApproval(false, nil)
+		c.results.Environments = []string{"production"}
+		f[events.VerbResults] = c.results
+		body := httpGet(newTestConsole(f), "marta's", "/").Body.String()
 		assertContainsAll(t, body, c.fact, "Waiting for release-manager to approve production (1 of 2 approvals).", "2 commits by ana and kofi", `href="/runs/r1">Review`)
-		if strings.Contains(body, `value="approve"`) != c.approve {
+		if strings.Contains(body, `name="do" value="approve"`) != c.approve {
 			t.Errorf("%s: Approve is there: %v", c.fact, !c.approve)
 		}
-		if !c.approve && strings.Contains(body, "no high-severity findings") {
-			t.Errorf("%s: the scan is shown as clean", c.fact)
+		if !c.approve && strings.Contains(body, `<li class="good">`) {
+			t.Errorf("%s: there is a check mark", c.fact)
+		}
+	}
+	f := fakeWithPendingApproval(false, nil)
+	f[events.VerbResults] = events.Answer{Status: events.StatusError}
+	if body := httpGet(newTestConsole(f), "marta's", "/").Body.String(); strings.Contains(body, `name="do" value="approve"`) || !strings.Contains(body, "could not be loaded") {
+		t.Errorf("without results:\n%s", body)
+	}
+}
+
+func TestHome_HidesFailuresThatWereFixed(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	var failed []events.RunView
+	for i, workflow := range []string{"fixed", "broken", "broken", "a", "b", "c", "d", "e"} {
+		failed = append(failed, events.RunView{ID: workflow + strconv.Itoa(i), Workflow: workflow, Status: "done", Outcome: events.Failed, StartedAt: now.Add(-time.Hour), EndedAt: &now})
+	}
+	body := httpGet(newTestConsole(fakeService{events.VerbList: func(body []byte) any {
+		if strings.Contains(string(body), `"fixed"`) {
+			return events.RunList{Runs: []events.RunView{{StartedAt: now}}}
+		}
+		return listRunsByStatus(map[string][]events.RunView{events.Failed: failed, "done": failed[1:2]})(body)
+	}}), "marta's", "/").Body.String()
+	assertContainsAll(t, body, `"/runs/broken1"`, `"/runs/d6"`, "More failed runs")
+	for _, hidden := range []string{"fixed0", "broken2", "e7"} {
+		if strings.Contains(body, hidden) {
+			t.Errorf("%s is listed", hidden)
 		}
 	}
 }
@@ -89,11 +136,11 @@ func TestHome_UndoApproval(t *testing.T) {
 	t.Parallel()
 	var said events.Decide
 	form := url.Values{"state": {"approve"}, "id": {"approve-1-0"}, "content": {"sha256:1"}, "do": {"approve"}}
-	w := postForm(newTestConsole(fakeWithPendingApproval(nil, false, &said)), "/asked/r1", form)
+	w := postForm(newTestConsole(fakeWithPendingApproval(false, &said)), "/asked/r1", form)
 	if w.Code != 303 || w.Header().Get("Location") != "/?approved=r1" || said.Run != "r1" || said.Content != "sha256:1" || said.NotBefore.IsZero() {
 		t.Fatalf("%d to %s, said %+v", w.Code, w.Header().Get("Location"), said)
 	}
-	h := newTestConsole(fakeWithPendingApproval(nil, true, &said))
+	h := newTestConsole(fakeWithPendingApproval(true, &said))
 	body := httpGet(h, "marta's", "/?approved=r1").Body.String()
 	assertContainsAll(t, body, ">Undo<", `action="/asked/r1?approved=r1"`, "No pending approvals")
 	form.Set("do", "withdraw")
@@ -102,7 +149,7 @@ func TestHome_UndoApproval(t *testing.T) {
 	}
 	form.Set("do", "approve")
 	form.Set("content", "sha256:2")
-	if w := postForm(newTestConsole(fakeWithPendingApproval(nil, false, &said)), "/asked/r1", form); w.Code != 409 || !strings.Contains(w.Body.String(), "changed after you loaded the page") {
+	if w := postForm(newTestConsole(fakeWithPendingApproval(false, &said)), "/asked/r1", form); w.Code != 409 || !strings.Contains(w.Body.String(), "changed after you loaded the page") {
 		t.Errorf("something else than was shown: %d %s", w.Code, w.Body)
 	}
 }

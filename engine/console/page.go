@@ -152,7 +152,7 @@ func (c *console) writePage(w http.ResponseWriter, username string, p page) {
 func (c *console) renderPage(username string, p page) ([]byte, error) {
 	var b bytes.Buffer
 	err := templates()[p.Name].ExecuteTemplate(&b, "layout", templateData{page: p, Me: username, Now: time.Now().UTC(), Assets: c.assetVersion, Version: c.opts.Version, Request: p.requestID})
-	return c.withBasePath(b.Bytes()), err
+	return c.finishHTML(b.Bytes()), err
 }
 
 //go:embed all:pages

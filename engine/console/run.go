@@ -28,13 +28,15 @@ type runBody struct {
 	Happened []activityItem
 	Deeds    []runAction
 	Drawing  template.HTML
-	Brings   []events.ChangeView // the commits that the approval would deploy
+	Results  *resultsPanel
 }
 
 // registerRunRoutes registers the pages and form handlers for a run.
 func (c *console) registerRunRoutes() {
 	c.page("GET /runs/{run}", runPage)
 	c.page("GET /runs/{run}/record", recordPage)
+	c.page("GET /runs/{run}/results", resultsPage)
+	c.mux.HandleFunc("GET /runs/{run}/report", c.requireSignIn(serveReportDownload))
 	c.handleForm("POST /runs/{run}/decide", "decide", runPage, submitDecision)
 	c.handleForm("POST /runs/{run}/do", "do", runPage, performRunAction)
 	c.mux.HandleFunc("GET /runs/{run}/lines", c.requireSignIn(serveLogLines))
@@ -47,17 +49,19 @@ func runPage(v *userRequest) page {
 	if v.pageErr != nil {
 		return page{}
 	}
-	b.Say, b.Way, b.Spent = newStatusBanner(&b), buildProgress(&b.Run), newTimeBreakdown(&b.Run)
+	b.Way, b.Spent = buildProgress(&b.Run), newTimeBreakdown(&b.Run)
 	b.State = cmp.Or(v.FormValue("state"), defaultState(&b.Run))
 	for _, s := range b.Run.Path {
 		if s.State == b.Top() {
 			b.Shown = s
 		}
 	}
-	if b.Approval = newApprovalPanel(v, &b); b.Approval != nil {
-		changes, _ := queryService[events.Changes](v, events.VerbChanges, events.AskChanges{Run: b.Run.ID}) // ignore errors: without commits, the page still shows the digests
-		b.Brings = slices.DeleteFunc(changes.Changes, func(c events.ChangeView) bool { return !slices.Contains(b.Approval.Environments, c.Environment) })
-	} else if b.Shown.State != "" && !strings.Contains(v.Header.Get("Accept"), "text/event-stream") { // live updates skip the log, because the browser polls for it separately
+	b.Approval = newApprovalPanel(v, &b)
+	b.Results = loadResults(v, b.Run.ID, b.Approval != nil && b.Approval.Open)
+	if b.Say = newStatusBanner(&b); b.Approval == nil {
+		b.Results.focusOn(b.Top())
+	}
+	if b.Approval == nil && b.Shown.State != "" && !strings.Contains(v.Header.Get("Accept"), "text/event-stream") { // live updates skip the log, because the browser polls for it separately
 		from, _ := strconv.Atoi(v.FormValue("from")) // 0 selects the end of the log
 		b.Log = &logPage{Run: b.Run.ID, State: b.State, Good: b.Shown.Outcome == events.Succeeded, Parts: branchPaths(&b.Run, b.State)}
 		readLog(v, b.Log, from)
@@ -92,8 +96,13 @@ func (b runBody) Environment() string {
 
 // Top returns the selected state without its branch suffix.
 func (b runBody) Top() string {
-	top, _, _ := strings.Cut(b.State, ".")
-	return top
+	return topState(b.State)
+}
+
+// topState returns the state of a task's path.
+func topState(path string) string {
+	state, _, _ := strings.Cut(path, ".")
+	return state
 }
 
 // Address returns the URL of the run's page with the given state selected.
@@ -111,8 +120,22 @@ func (b runBody) Commit() string {
 		}
 	}
 	c, _ := b.Run.Inputs["commit"].(string)
+	if s := b.Run.Source; s != nil {
+		c = s.Commit
+	}
 	return c
 }
+
+// CommitURL returns the Git provider's page for the run's commit, or "".
+func (b runBody) CommitURL() string {
+	if s := b.Run.Source; s != nil && s.Commit == b.Commit() {
+		return gitCommitURL(s.Repository, s.Commit)
+	}
+	return ""
+}
+
+// Facts summarizes the evidence for the open approval.
+func (b runBody) Facts() []approvalFact { return approvalFacts(&b.Approval.WaitReason, b.Results) }
 
 // defaultState returns the state to select when the URL names none: the latest one
 // that is active or has failed, or else the last one before the final state.
@@ -164,6 +187,9 @@ func loadActivity(v *userRequest, id string) (all []activityItem) {
 }
 
 func newActivityItem(e *events.Event, h *events.Happening) activityItem {
+	if e.Type == events.ApprovalRequested {
+		h.Missing = nil // it may quote expressions, and the approval panel has the current requirements
+	}
 	t := activityItem{At: e.Time, Icon: "arrow", Text: render.Event(e.Type, h, serverClock()), environment: h.Environment}
 	switch e.Type {
 	case events.RunStarted:

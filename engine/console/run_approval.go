@@ -21,15 +21,16 @@ const undoWindow = 10 * time.Second
 // decisions, while a run is waiting for them and afterward.
 type approvalPanel struct {
 	events.WaitReason
-	Open    bool
-	Said    []events.DecisionView // each user's latest decision
-	You     bool                  // the user can approve now
-	Mine    *events.DecisionView  // the user's latest decision, unless it is stale
-	Others  []string              // users that the decision can be delegated to
-	Soon    bool                  // Mine is deferred and has not taken effect yet
-	Shown   string                // JSON of the values being approved, which the form submits to detect changes
-	Attempt string                // idempotency ID, so that submitting the form twice makes one decision
-	Fields  []*inputField         // the inputs of the approval
+	Open     bool
+	Said     []events.DecisionView // each user's latest decision
+	You      bool                  // the user can approve now
+	Unneeded bool                  // the user is eligible, but an approval would not count
+	Mine     *events.DecisionView  // the user's latest decision, unless it is stale
+	Others   []string              // users that the decision can be delegated to
+	Soon     bool                  // Mine is deferred and has not taken effect yet
+	Shown    string                // JSON of the values being approved, which the form submits to detect changes
+	Attempt  string                // idempotency ID, so that submitting the form twice makes one decision
+	Fields   []*inputField         // the inputs of the approval
 }
 
 // newApprovalPanel returns the panel for the selected state, or nil if that state
@@ -66,8 +67,12 @@ func newApprovalPanel(v *userRequest, b *runBody) *approvalPanel {
 		a.Soon = a.Mine.From != nil && a.Mine.From.After(time.Now())
 	}
 	a.You = b.Run.Allows(events.ActionApprove)
-	for _, p := range a.People { // a delegate acts with the delegating user's roles
-		if b.Run.Allows(events.ActionDelegate) && p.User != "" && p.User != b.Why.You && (p.Can || p.Code == events.CannotRole || p.Code == events.CannotPermission) {
+	for _, p := range a.People {
+		if p.User == b.Why.You && !p.Can && p.Code == events.CannotUnneeded {
+			a.Unneeded = true
+		}
+		// A delegate acts with the delegating user's roles.
+		if b.Run.Allows(events.ActionDelegate) && p.User != "" && p.User != b.Why.You && (p.Can || p.Code == events.CannotRole || p.Code == events.CannotUnneeded || p.Code == events.CannotPermission) {
 			a.Others = append(a.Others, p.User)
 		}
 	}
@@ -78,6 +83,32 @@ func newApprovalPanel(v *userRequest, b *runBody) *approvalPanel {
 	a.Shown, a.Attempt = string(bound), fmt.Sprintf("%s-%d-%d", b.State, visit, decisionCount)
 	return a
 }
+
+// Requirements describes what the approval still needs.
+func (a *approvalPanel) Requirements() []string {
+	return render.Limit(unmetRequirements(&a.WaitReason), maxListedItems)
+}
+
+// UnmetRules returns the expressions of the rules that do not pass yet.
+func (a *approvalPanel) UnmetRules() []events.RuleReason {
+	rules := slices.DeleteFunc(slices.Clone(a.Rules), func(r events.RuleReason) bool { return r.Seat != nil || r.Value == true || r.Source == "" })
+	return rules[:min(len(rules), maxListedItems)]
+}
+
+// Ineligible explains why other users cannot approve.
+func (a *approvalPanel) Ineligible() []string { return render.Limit(a.Cannot, maxListedItems) }
+
+// BoundValues returns the values that the approval is bound to.
+func (a *approvalPanel) BoundValues() (t outputTable) {
+	for _, path := range sortedKeys(a.Bound) {
+		t.Rows = append(t.Rows, outputRow{path, a.Bound[path]})
+	}
+	t.Rows, t.Omitted = t.Rows[:min(len(t.Rows), maxOutputRows)], max(0, len(t.Rows)-maxOutputRows)
+	return t
+}
+
+// maxListedItems limits the requirements and users in the approval panel.
+const maxListedItems = 30
 
 // submitDecision sends the decision in the form to the engine. An approval is
 // deferred by undoWindow so that it can be undone, unless the request would expire

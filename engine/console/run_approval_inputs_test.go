@@ -12,7 +12,7 @@ import (
 func TestApproval_CollectsInputs(t *testing.T) {
 	t.Parallel()
 	var submitted events.Decide
-	f := fakeWithPendingApproval(nil, false, &submitted)
+	f := fakeWithPendingApproval(false, &submitted)
 	open := &f[events.VerbWhy].(events.WhyView).Waiting[0]
 	open.Inputs, open.Values = []events.InputView{{Name: "replicas", Type: "int", Default: 1}}, map[string]any{"replicas": 3}
 	h := newTestConsole(f)

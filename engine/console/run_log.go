@@ -212,7 +212,7 @@ func serveLogLines(w http.ResponseWriter, v *userRequest) {
 	if !p.Done {
 		w.Header().Set("Penstock-Next", p.Next())
 	}
-	_, _ = w.Write(v.console.withBasePath(b.Bytes())) // the browser retries on failure
+	_, _ = w.Write(v.console.finishHTML(b.Bytes())) // the browser retries on failure
 }
 
 // serveLogDownload sends a state's raw output so far as a file.

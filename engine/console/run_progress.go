@@ -27,6 +27,9 @@ const (
 	maxNodesAfter  = 4
 )
 
+// maxNodeFacts limits the results below a node, because a forEach can have many.
+const maxNodeFacts = 6
+
 // buildProgress returns the completed, current and upcoming states of a run. If the
 // run returned to an earlier state, the states in between are omitted; the activity
 // list still shows them.
@@ -134,7 +137,11 @@ func summarizeChecks(outputs map[string]any) string {
 		if critical, ok := o["critical"].(float64); ok && (critical > 0 || !unchecked) {
 			facts = append(facts, fmt.Sprintf("%.0f critical", critical))
 		}
+		if high, _ := o["high"].(float64); high > 0 {
+			facts = append(facts, fmt.Sprintf("%.0f high", high))
+		}
 	}
+	facts = render.Limit(facts, maxNodeFacts)
 	if unchecked {
 		facts = append(facts, "vulnerabilities not checked")
 	}

@@ -34,10 +34,8 @@ func recordPage(v *userRequest) page {
 	if before, err := strconv.ParseInt(v.FormValue("before"), 10, 64); err == nil && before > 1 {
 		last = min(last, before-1)
 	}
-	for n := last; n > max(0, last-recordsPerPage); n-- {
-		if at := queryRequired[events.WhyView](v, events.VerbWhy, events.GetRun{Run: b.Run.ID, At: n}); at.At != nil {
-			b.Records = append(b.Records, *at.At)
-		}
+	if why := queryRequired[events.WhyView](v, events.VerbWhy, events.GetRun{Run: b.Run.ID, At: last, Earlier: recordsPerPage - 1}); why.At != nil {
+		b.Records = append([]events.RecordWhy{*why.At}, why.Earlier...)
 	}
 	if last > recordsPerPage {
 		b.Older = to + "?before=" + strconv.FormatInt(last-recordsPerPage+1, 10)

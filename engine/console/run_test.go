@@ -68,7 +68,7 @@ func TestRun_ShowsStatusThenProgress(t *testing.T) {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
 	assertPageShows(t, w, "shop: &lt;b&gt;new&lt;/b&gt; prices", "Waiting for lead to approve (0 of 2 approvals). You can approve.", ">build</b>", "212 tests", "current state", ">production</b>", "not started",
-		"Approvers", "needs 2 approvals from lead", `value="approve"`, "ana is an author of this change", "build.digest", "sha256:b", "Activity")
+		"Approvers", "Needs 2 approvals from lead", `value="approve"`, "ana is an author of this change", "build.digest", "sha256:b", "Activity")
 }
 
 func TestRun_CanaryApprovalShowsMetricsAndNextStep(t *testing.T) {

@@ -56,7 +56,7 @@ func (c *console) registerSearch() {
 			http.Error(w, "cannot render the search results", http.StatusInternalServerError)
 			return
 		}
-		_, _ = w.Write(c.withBasePath(b.Bytes())) // fails only if the client has disconnected
+		_, _ = w.Write(c.finishHTML(b.Bytes())) // fails only if the client has disconnected
 	}))
 }
 
