@@ -77,7 +77,7 @@ func TestEnvironment_ShowsHistoryAndRequirements(t *testing.T) {
 	t.Parallel()
 	w := httpGet(newTestConsole(fakeWithShopEnvironment(nil)), "marta's", "/environments/shop")
 	assertPageShows(t, w, "Drift detected: 1 of 2 instances healthy", "An earlier version is live", "A restart is due", "3 commits behind staging",
-		"Live", "2026-12-01T13:00:00Z", "fourth", "rollback", "Rolled back", "third", "li marked sha256:cccc as bad: loses orders", "Clear mark", "Replaced", "second", "2h", "/rollback?to=d2", "Mark as bad…",
+		"Live", "Dec 1, 2026", "fourth", "rollback", "Rolled back", "third", "li marked sha256:cccc as bad: loses orders", "Clear mark", "Replaced", "second", "2h", "/rollback?to=d2", "Mark as bad…",
 		"Frozen from 2026-12-18 to 2027-01-04: year end", "four eyes", "size(approvals) &gt; 1", "scanned", "policy all", "You can place and release holds")
 	if strings.Contains(w.Body.String(), "people.yaml") {
 		t.Error("the page shows a path on the server")
