@@ -113,7 +113,7 @@ func TestHome_HidesFailuresThatWereFixed(t *testing.T) {
 		return listRunsByStatus(map[string][]events.RunView{events.Failed: failed, "done": failed[1:2]})(body)
 	}}), "marta's", "/").Body.String()
 	assertContainsAll(t, body, `"/runs/broken1"`, `"/runs/d6"`, "More failed runs")
-	for _, hidden := range []string{"fixed0", "broken2", "e7"} {
+	for _, hidden := range []string{"/runs/fixed0", "/runs/broken2", "/runs/e7"} {
 		if strings.Contains(body, hidden) {
 			t.Errorf("%s is listed", hidden)
 		}
