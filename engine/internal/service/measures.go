@@ -25,11 +25,11 @@ func (s *Service) getMeasures(ctx context.Context, who Principal, req events.Rea
 		return nil, err
 	}
 	q.Reads = s.runReadFilter(who)
-	runs, pending, err := s.loadMeasuredRuns(ctx, time.Now().Add(pageTimeBudget))
+	history, pending, err := s.loadMeasuredRuns(ctx, time.Now().Add(pageTimeBudget))
 	if err != nil {
 		return nil, err
 	}
-	out := measures.Count(runs, q)
+	out := history.Count(q)
 	out.Pending = pending
 	return &out, nil
 }

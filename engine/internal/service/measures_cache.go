@@ -35,6 +35,7 @@ type measuresCache struct {
 	lock       chan struct{} // allows one reader at a time
 	revision   uint64        // last revision read from the bucket
 	runs       map[string]measures.Run
+	history    *measures.History // of runs; nil after they change
 	evictTimer *time.Timer
 }
 
@@ -42,7 +43,7 @@ func newMeasuresCache() *measuresCache { return &measuresCache{lock: make(chan s
 
 // loadMeasuredRuns returns the metrics data of all runs, and the number of runs that
 // were not read before the deadline.
-func (s *Service) loadMeasuredRuns(ctx context.Context, deadline time.Time) (list []measures.Run, pending int, err error) {
+func (s *Service) loadMeasuredRuns(ctx context.Context, deadline time.Time) (history *measures.History, pending int, err error) {
 	m := s.measuresCache
 	select {
 	case m.lock <- struct{}{}:
@@ -70,16 +71,19 @@ func (s *Service) loadMeasuredRuns(ctx context.Context, deadline time.Time) (lis
 			return nil, 0, err
 		}
 		for _, r := range found {
-			m.runs[r.ID] = r
+			m.runs[r.ID], m.history = r, nil
 		}
 	}
-	return slices.Collect(maps.Values(m.runs)), len(missing), nil
+	if m.history == nil {
+		m.history = measures.NewHistory(slices.Collect(maps.Values(m.runs)))
+	}
+	return m.history, len(missing), nil
 }
 
 // evict frees the cache after it has been idle.
 func (m *measuresCache) evict() {
 	m.lock <- struct{}{}
-	m.runs, m.revision = nil, 0
+	m.runs, m.history, m.revision = nil, nil, 0
 	<-m.lock
 }
 
@@ -101,7 +105,7 @@ func (m *measuresCache) loadFromBucket(ctx context.Context, kv jetstream.KeyValu
 			}
 			var r measures.Run
 			if json.Unmarshal(e.Value(), &r) == nil && r.V >= m.runs[r.ID].V { // skip a corrupt or outdated entry; that run is read from its records instead
-				m.runs[r.ID] = r
+				m.runs[r.ID], m.history = r, nil
 			}
 			m.revision = e.Revision()
 		case <-ctx.Done():

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/penstock-cd/penstock/events"
@@ -73,17 +74,34 @@ type Query struct {
 	Reads                func(workflow string) bool
 }
 
+// History holds runs and the outcomes of their deployments, which do not depend on a
+// query. It is safe for concurrent use.
+type History struct {
+	runs        []Run
+	deployments func() []*judged
+}
+
+// NewHistory returns the history of runs, which must not be modified afterward.
+func NewHistory(runs []Run) *History {
+	return &History{runs, sync.OnceValue(func() []*judged { return judge(runs) })}
+}
+
 // Count computes the metrics for a period.
-func Count(runs []Run, q Query) events.Measures {
+func (h *History) Count(q Query) events.Measures {
+	runs := h.runs
 	q.adjustStart(runs)
 	out := events.Measures{From: q.From.UTC(), To: q.To.UTC(), Zone: q.Zone.String(), Services: []events.Measure{}, Environments: []events.Measure{},
 		Time: []events.TimeSpent{}, Waits: []events.Wait{}}
 	asked := q.selectedEnvironments()
 	total := q.totalEnvironments(asked)
-	in := map[string][]*judged{}
-	for _, d := range judge(runs) {
+	in := make(map[string][]*judged, len(asked))
+	for _, id := range asked {
+		in[id] = nil
+	}
+	for _, d := range h.deployments() {
+		_, selected := in[d.Environment]
 		switch at := time.UnixMilli(d.at()); {
-		case !slices.Contains(asked, d.Environment), at.Before(q.From), !at.Before(q.To):
+		case !selected, at.Before(q.From), !at.Before(q.To):
 		case !q.Reads(d.run.Workflow):
 			out.Hidden++
 		default:
@@ -198,17 +216,23 @@ func (q *Query) measure(list []*judged) events.Measure {
 	if !q.ByWeek {
 		return m
 	}
-	byWeek := map[string][]*judged{}
+	byWeek := map[[2]int][]*judged{}
 	for _, d := range list {
-		w := week(time.UnixMilli(d.at()).In(q.Zone))
+		w := isoWeek(time.UnixMilli(d.at()).In(q.Zone))
 		byWeek[w] = append(byWeek[w], d)
 	}
 	for at := q.From; at.Before(q.To); at = at.AddDate(0, 0, 7) {
-		w := computeMetrics(byWeek[week(at)], 0)
+		w := computeMetrics(byWeek[isoWeek(at)], 0)
 		w.Week, w.Begins = week(at), new(at.UTC())
 		m.Weeks = append(m.Weeks, w)
 	}
 	return m
+}
+
+// isoWeek returns the year and number of the week that contains t.
+func isoWeek(t time.Time) [2]int {
+	year, n := t.ISOWeek()
+	return [2]int{year, n}
 }
 
 // week returns the name of the ISO week that contains t.

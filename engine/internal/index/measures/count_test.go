@@ -19,6 +19,8 @@ func millisAt(after time.Duration) int64 { return baseTime.Add(after).UnixMilli(
 
 const hour = time.Hour
 
+func countRuns(runs []Run, q Query) events.Measures { return NewHistory(runs).Count(q) }
+
 // deployRun returns a run that builds an artifact and has it live in production an
 // hour after starting. The commit is 30 minutes older than the run.
 func deployRun(artifact string, at time.Duration, change ...func(*Run)) Run {
@@ -131,7 +133,7 @@ func TestCount_DeploymentsAndFailures(t *testing.T) {
 			metricsSummary{Deployments: 3}},
 	} {
 		slices.Reverse(c.runs) // the order of the runs must not affect the result
-		if diff := cmp.Diff(c.want, summarizeMeasure(Count(c.runs, testQuery()).Total)); diff != "" {
+		if diff := cmp.Diff(c.want, summarizeMeasure(countRuns(c.runs, testQuery()).Total)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
 	}
@@ -161,7 +163,7 @@ func TestLeadTime_StartsAtCommit(t *testing.T) {
 		"rolled back, then live on the second attempt": {
 			[]Run{deployRun("v1", 5*hour, rolledBack(hour)), redeployRun("v1", 8*hour)}, events.Span{Of: 1, Median: 4.5 * 3600, Slow: 4.5 * 3600, Few: true}, 0},
 	} {
-		if got := Count(c.runs, testQuery()).Total; got.LeadTime != c.want || got.FromStart != c.start {
+		if got := countRuns(c.runs, testQuery()).Total; got.LeadTime != c.want || got.FromStart != c.start {
 			t.Errorf("%s: %+v, of these %d from the start of a run; want %+v, %d", name, got.LeadTime, got.FromStart, c.want, c.start)
 		}
 	}
@@ -178,7 +180,7 @@ func TestCount_MultiRegionRunIsOneServiceDeployment(t *testing.T) {
 	second := r.Deployments[0]
 	second.Environment, second.Served, second.Live = "edge-2", millisAt(4*hour), millisAt(4*hour)
 	r.Deployments = append(r.Deployments, second)
-	out := Count([]Run{r}, q)
+	out := countRuns([]Run{r}, q)
 	if len(out.Environments) != 2 || out.Environments[1].Deployments != 1 || out.Environments[1].Environment != "edge-2" {
 		t.Errorf("by environment: %+v", out.Environments)
 	}
@@ -207,7 +209,7 @@ func TestPlaceOf_FallsBackToName(t *testing.T) {
 	}
 	q := testQuery()
 	q.Places = map[string]Place{"here": PlaceOf("here", nil), "there": PlaceOf("there", nil)}
-	out := Count([]Run{deployRun("v1", 2*hour, inEnvironment("here")), deployRun("v2", 2*hour, inEnvironment("there"))}, q)
+	out := countRuns([]Run{deployRun("v1", 2*hour, inEnvironment("here")), deployRun("v2", 2*hour, inEnvironment("there"))}, q)
 	if out.Total.Deployments != 2 || len(out.Services) != 2 {
 		t.Errorf("where nothing is production: %+v", out)
 	}
@@ -223,12 +225,12 @@ func TestFiltersAndPermissions(t *testing.T) {
 	}{{"", "", 2, 1, 1}, {"staging", "", 1, 1, 0}, {"production", "", 1, 1, 1}, {"", "shop", 1, 1, 1}, {"", "staging", 1, 1, 0}, {"", "none", 0, 0, 0}} {
 		q := testQuery()
 		q.Environment, q.Service = c.environment, c.service
-		out := Count(runs, q)
+		out := countRuns(runs, q)
 		if len(out.Environments) != c.environments || out.Total.Deployments != c.total || out.Hidden != c.unshown {
 			t.Errorf("%+v: %+v", c, out)
 		}
 	}
-	if out := Count(runs, testQuery()); out.Total.Failed != 1 { // the failure counts for all users, because they can all see the environment's history
+	if out := countRuns(runs, testQuery()); out.Total.Failed != 1 { // the failure counts for all users, because they can all see the environment's history
 		t.Errorf("what somebody may not read has repaired v1: %+v", out.Total)
 	}
 }
@@ -244,7 +246,7 @@ func TestCount_WeeksStartOnMondayInRequestedZone(t *testing.T) {
 		if q.Zone, err = time.LoadLocation(zone); err != nil {
 			t.Fatal(err)
 		}
-		out := Count(runs, q)
+		out := countRuns(runs, q)
 		if !out.From.Equal(monday(q.From, q.Zone)) {
 			t.Errorf("the period begins %v", out.From)
 		}
@@ -272,10 +274,10 @@ func TestCount_PeriodStartsAtFirstRun(t *testing.T) {
 	q := testQuery()
 	q.From = baseTime.AddDate(0, 0, -80)
 	runs := []Run{deployRun("v1", 1*hour), deployRun("v2", 30*hour), deployRun("v3", 100*hour), deployRun("v4", 200*hour)}
-	if out := Count(runs, q); !out.From.Equal(baseTime) || out.Total.PerWeek != 2 {
+	if out := countRuns(runs, q); !out.From.Equal(baseTime) || out.Total.PerWeek != 2 {
 		t.Errorf("from %v, %v a week", out.From, out.Total.PerWeek)
 	}
-	if out := Count(nil, q); !out.From.Equal(q.From) || out.Total.Deployments != 0 {
+	if out := countRuns(nil, q); !out.From.Equal(q.From) || out.Total.Deployments != 0 {
 		t.Errorf("without any run: %+v", out)
 	}
 }
@@ -312,7 +314,7 @@ func TestCount_TimeBreakdown(t *testing.T) {
 	train := Run{ID: "train", Workflow: "train", Started: millisAt(0), Spent: []Spent{{"ready", "", "approval", 8000}}}
 	runs := []Run{deployRun("v1", 2*hour, spends(hour, 0)), deployRun("v2", 4*hour, spends(3*hour, hour), func(r *Run) { r.Parent = "train" }), train,
 		deployRun("v3", 5*hour, spends(50*hour, 0), noTraffic), deployRun("v4", 6*hour, spends(50*hour, 0), inEnvironment("staging"))}
-	out := Count(runs, testQuery())
+	out := countRuns(runs, testQuery())
 	one := func(s int64) events.Span { return events.Span{Of: 1, Median: s, Slow: s, Few: true} }
 	two := func(median, slow int64) events.Span { return events.Span{Of: 2, Median: median, Slow: slow, Few: true} }
 	want := []events.TimeSpent{
@@ -350,6 +352,6 @@ func BenchmarkCountOneYear(b *testing.B) {
 	q := testQuery()
 	q.To, q.ByWeek = baseTime.AddDate(1, 0, 0), true
 	for b.Loop() {
-		Count(runs, q)
+		countRuns(runs, q)
 	}
 }

@@ -29,8 +29,7 @@ func (q *Query) addTimeBreakdown(runs []Run, list []*judged, out *events.Measure
 	changes := changesOf(runs, list)
 	at, waits := map[stateKey]*stateTimes{}, map[events.Wait][]int64{}
 	var before []int64
-	for i := range changes {
-		r := &changes[i]
+	for _, r := range changes {
 		if !q.Reads(r.Workflow) {
 			continue
 		}
@@ -61,15 +60,15 @@ func (q *Query) addTimeBreakdown(runs []Run, list []*judged, out *events.Measure
 }
 
 // changesOf returns the runs whose deployments went live, and their ancestors.
-func changesOf(runs []Run, list []*judged) (changes []Run) {
-	byID, taken := map[string]*Run{}, map[string]bool{}
+func changesOf(runs []Run, list []*judged) (changes []*Run) {
+	byID, taken := make(map[string]*Run, len(runs)), make(map[string]bool, len(list))
 	for i := range runs {
 		byID[runs[i].ID] = &runs[i]
 	}
 	for _, d := range list {
 		for r := d.run; d.Live > 0 && r != nil && !taken[r.ID]; r = byID[r.Parent] {
 			taken[r.ID] = true
-			changes = append(changes, *r)
+			changes = append(changes, r)
 		}
 	}
 	return changes

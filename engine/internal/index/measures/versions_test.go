@@ -55,7 +55,7 @@ func TestCount_RollbacksAndRestarts(t *testing.T) {
 			[]Run{deployRun("v1", 2*hour, withArtifactName("web", Artifact{"worker", "w1", "shop.git", "of v1"}))}, metricsSummary{Deployments: 1}, 1},
 		"restarts by an earlier release": {[]Run{retried}, metricsSummary{Deployments: 1}, 1},
 	} {
-		got := Count(c.runs, testQuery()).Total
+		got := countRuns(c.runs, testQuery()).Total
 		if diff := cmp.Diff(c.want, summarizeMeasure(got)); diff != "" || got.LeadTime.Of != c.leads {
 			t.Errorf("%s: %d lead times, want %d (-want +got):\n%s", name, got.LeadTime.Of, c.leads, diff)
 		}
@@ -115,7 +115,7 @@ func TestLeadTime_OnceForEachAddedCommit(t *testing.T) {
 				}
 			}
 			slices.Sort(hours)
-			if total := Count(c.runs, testQuery()).Total; !slices.Equal(hours, c.hours) || total.LeadTime.Of != len(hours) || total.UntimedCommits != c.untimed {
+			if total := countRuns(c.runs, testQuery()).Total; !slices.Equal(hours, c.hours) || total.LeadTime.Of != len(hours) || total.UntimedCommits != c.untimed {
 				t.Errorf("%s: lead times %v and %d untimed commits, want %v and %d", name, hours, total.UntimedCommits, c.hours, c.untimed)
 			}
 		}
@@ -150,7 +150,7 @@ func TestCount_RunCachedByAnEarlierRelease(t *testing.T) {
 	if err := json.Unmarshal([]byte(cached), &r); err != nil {
 		t.Fatal(err)
 	}
-	if got := Count([]Run{r}, testQuery()).Total; got.Deployments != 1 || got.LeadTime.Median != 7200 || got.UntimedCommits != 0 {
+	if got := countRuns([]Run{r}, testQuery()).Total; got.Deployments != 1 || got.LeadTime.Median != 7200 || got.UntimedCommits != 0 {
 		t.Errorf("got %+v", got)
 	}
 }
