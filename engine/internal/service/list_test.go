@@ -144,7 +144,7 @@ func TestListRuns_SummarizesStatus(t *testing.T) {
 		t.Fatalf("%+v", a)
 	}
 	me.Grants[0] = events.Grant{May: me.Grants[0].May}
-	if d := cmp.Diff(events.Me{Name: "ana", Credential: "ana", Kind: "user", Roles: []string{"developers"}, Grants: []events.Grant{{May: []string{"run.read"}}}}, me); d != "" {
+	if d := cmp.Diff(events.Me{ReadsEverything: true, Name: "ana", Credential: "ana", Kind: "user", Roles: []string{"developers"}, Grants: []events.Grant{{May: []string{"run.read"}}}}, me); d != "" {
 		t.Errorf("ana is (-want +got):\n%s", d)
 	}
 	for who, nc := range map[string]*nats.Conn{"marta": marta, "ana": ana} {
