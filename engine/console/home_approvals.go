@@ -22,7 +22,7 @@ type pendingApproval struct {
 
 // maxDetailedApprovals is the maximum number of runs for which the home page loads
 // approval details.
-const maxDetailedApprovals = 12
+const maxDetailedApprovals = 8
 
 // loadPendingApprovals returns a pendingApproval for each run and fills in the
 // first ones concurrently.

@@ -20,7 +20,7 @@ func (s *Service) getRunResults(ctx context.Context, who Principal, req events.G
 	if err != nil {
 		return nil, err
 	}
-	own, err := s.evidenceOf(ctx, d, st, version)
+	own, err := s.evidenceOf(ctx, d.Workflow, st, version)
 	if err != nil {
 		return nil, err
 	}

@@ -2,14 +2,15 @@ package service
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"strings"
 
+	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // runEvidence is what one version of a run says about its artifacts. It is cached, and
@@ -57,17 +58,20 @@ func (s *Service) loadEvidence(ctx context.Context, id string) (*runEvidence, er
 	if e, _ := s.evidenceCache.get(id); e != nil && (!indexed || e.version == line.Records && line.Status == run.StatusDone) {
 		return e, nil
 	}
-	st, version, d, err := s.loadRun(ctx, id)
-	if missing, ok := errors.AsType[*answerError](err); ok && missing.Code() == events.CodeNotFound {
-		return nil, nil
-	} else if err != nil {
+	state, version, err := s.o.Owner.State(ctx, record.Run, id)
+	st, _ := state.(*run.State)
+	if st == nil && err == nil {
+		st, version, err = s.loadArchivedRun(ctx, id)
+	}
+	if st == nil || err != nil {
 		return nil, err
 	}
-	return s.evidenceOf(ctx, d, st, version)
+	// The active workflow is close enough, and compiling old definitions is slow.
+	return s.evidenceOf(ctx, s.o.Definitions.Current().Workflows[st.Workflow], st, version)
 }
 
 // evidenceOf returns the evidence of a run that is already loaded.
-func (s *Service) evidenceOf(ctx context.Context, d run.Definitions, st *run.State, version int64) (*runEvidence, error) {
+func (s *Service) evidenceOf(ctx context.Context, w *workflows.Workflow, st *run.State, version int64) (*runEvidence, error) {
 	if e, _ := s.evidenceCache.get(st.ID); e != nil && e.version == version {
 		return e, nil
 	}
@@ -75,7 +79,7 @@ func (s *Service) evidenceOf(ctx context.Context, d run.Definitions, st *run.Sta
 	if err != nil {
 		return nil, err
 	}
-	e := &runEvidence{id: st.ID, workflow: st.Workflow, version: version, startedAt: st.StartedAt, starter: startingRun(st), failures: failedStates(d, st)}
+	e := &runEvidence{id: st.ID, workflow: st.Workflow, version: version, startedAt: st.StartedAt, starter: startingRun(st), failures: failedStates(w, st)}
 	if p := st.Parent; p != nil {
 		e.parent, e.parentPath = p.Run, p.Path
 	}
@@ -194,11 +198,14 @@ func newScanEvidence(id, path string, o map[string]any) *scanEvidence {
 // maxFindingText is the length to which the built-in scanner limits a finding's fields.
 const maxFindingText = 300
 
-// failedStates returns the work that did not succeed in the last visit to each state.
-func failedStates(d run.Definitions, st *run.State) (failures []stateFailure) {
+// failedStates returns the work that did not succeed in the last visit to each state. w
+// may be nil.
+func failedStates(w *workflows.Workflow, st *run.State) (failures []stateFailure) {
 	for _, p := range st.Path {
-		state := d.Workflow.Spec.States[p.State]
-		if state == nil || p.Visit != st.Visits[p.State] || slices.Contains([]string{"approval", "wait", "final"}, state.Kind()) {
+		if p.Visit != st.Visits[p.State] || p.Outcome == events.Rejected {
+			continue
+		}
+		if w != nil && w.Spec.States[p.State] != nil && slices.Contains([]string{"approval", "wait", "final"}, w.Spec.States[p.State].Kind()) {
 			continue
 		}
 		if p.Outcome != "" && p.Outcome != events.Succeeded {

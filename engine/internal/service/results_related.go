@@ -7,8 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/penstock-cd/penstock/engine/env"
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // evidenceSet gathers the evidence about some artifacts from the runs that handled them.
@@ -186,20 +188,52 @@ func (s *Service) findDeployments(digests []string) (found []artifactDeployment)
 		if e == nil {
 			continue
 		}
+		known, _ := s.deployedDigestCache.get(name)
+		if known.state != e {
+			known = newDeployedDigests(e, cat.Environments[name])
+			s.deployedDigestCache.put(name, known, 1, maxCachedEnvironments)
+		}
 		for _, digest := range digests {
-			is := func(ref string) bool { return strings.HasSuffix(ref, digest) && events.ArtifactDigest(ref) == digest } // the first test is faster
-			var recent []artifactDeployment
-			for _, d := range e.Versions(cat.Environments[name]).Recent {
-				if slices.ContainsFunc(d.Artifacts, func(a record.Artifact) bool { return is(a.Ref) }) {
-					recent = append(recent, artifactDeployment{d, name, digest})
-				}
+			if known.digests[digest] {
+				found = append(found, deploymentsIn(name, e, cat.Environments[name], digest)...)
 			}
-			for _, success := range e.Succeeded {
-				if is(success.Artifact) && !slices.ContainsFunc(recent, func(d artifactDeployment) bool { return d.Run == success.Run }) {
-					found = append(found, artifactDeployment{record.DeploymentEntry{Kind: events.KindDeploy, Run: success.Run, LiveAt: success.At}, name, digest})
-				}
-			}
-			found = append(found, recent...)
+		}
+	}
+	return found
+}
+
+// deployedDigests is the set of artifacts in one version of an environment's state.
+type deployedDigests struct {
+	state   *env.Environment
+	digests map[string]bool
+}
+
+// maxCachedEnvironments is how many deployedDigests are stored before the cache is cleared.
+const maxCachedEnvironments = 20_000
+
+func newDeployedDigests(e *env.Environment, spec *workflows.Environment) deployedDigests {
+	known := deployedDigests{e, map[string]bool{}}
+	for _, d := range e.Versions(spec).Recent {
+		for _, a := range d.Artifacts {
+			known.digests[events.ArtifactDigest(a.Ref)] = true
+		}
+	}
+	for _, success := range e.Succeeded {
+		known.digests[events.ArtifactDigest(success.Artifact)] = true
+	}
+	return known
+}
+
+// deploymentsIn is findDeployments for one environment and artifact.
+func deploymentsIn(name string, e *env.Environment, spec *workflows.Environment, digest string) (found []artifactDeployment) {
+	for _, d := range e.Versions(spec).Recent {
+		if slices.ContainsFunc(d.Artifacts, func(a record.Artifact) bool { return events.ArtifactDigest(a.Ref) == digest }) {
+			found = append(found, artifactDeployment{d, name, digest})
+		}
+	}
+	for _, success := range e.Succeeded {
+		if events.ArtifactDigest(success.Artifact) == digest && !slices.ContainsFunc(found, func(d artifactDeployment) bool { return d.Run == success.Run }) {
+			found = slices.Insert(found, 0, artifactDeployment{record.DeploymentEntry{Kind: events.KindDeploy, Run: success.Run, LiveAt: success.At}, name, digest})
 		}
 	}
 	return found

@@ -119,6 +119,7 @@ type Service struct {
 	searchTermCache       cache[string, searchTerms]              // keyed by run ID
 	waitingRunCache       cache[string, waitingRun]               // keyed by run ID
 	workflowByArtifact    sync.Map                                // artifact digest → a workflow with a run that refers to it
+	deployedDigestCache   cache[string, deployedDigests]          // keyed by environment
 	evidenceCache         cache[string, *runEvidence]             // keyed by run ID
 	commitHistoryCache    cache[[2]string, *events.CommitHistory] // keyed by run ID and commit
 	eventSourceCache      cache[string, events.RunSource]         // keyed by event ID
