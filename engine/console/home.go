@@ -43,8 +43,8 @@ func homePage(v *userRequest) page {
 	p := page{Name: "home", Tab: "/", Command: "penstock runs"}
 	var b homeBody
 	lists := map[string][]events.RunView{}
-	for _, status := range []string{"waiting", "running", "done", events.Failed} {
-		lists[status] = queryRequired[events.RunList](v, events.VerbList, events.ListRuns{Status: status, Limit: maxHomeRuns}).Runs
+	for status, limit := range map[string]int{"waiting": maxHomeRuns, "running": maxHomeRuns, "done": 1, events.Failed: 2 * maxFailedWorkflows} {
+		lists[status] = queryRequired[events.RunList](v, events.VerbList, events.ListRuns{Status: status, Limit: limit}).Runs
 	}
 	if len(lists["waiting"])+len(lists["running"])+len(lists["done"]) == 0 {
 		if b.First = loadOnboarding(v); b.First != nil {
