@@ -40,8 +40,12 @@ func (x *step) addLiveCommits(t *Task, with map[string]any) {
 	}
 	live, first := x.liveCommits(t, record.Text(with["repository"]))
 	commits := slices.Collect(maps.Values(live))
-	if first && (with["since"] == nil || with["since"] == "") && x.needsAuthors() {
-		commits = append(commits, events.NoCommit)
+	if first && (with["since"] == nil || with["since"] == "") {
+		if x.needsAuthors() {
+			commits = append(commits, events.NoCommit)
+		} else if x.s.Core >= coreVersionIdentifiedAuthors {
+			x.s.HistorySkipped = true
+		}
 	}
 	if slices.Sort(commits); len(commits) > 0 {
 		with["running"] = workflows.Normal(slices.Compact(commits))
@@ -329,7 +333,7 @@ func (x *step) declareAuthors(a *Approval, d *events.Decide) {
 		if x.s.Opener != nil {
 			named = append(named, x.openerName())
 		}
-		x.s.Authors, x.s.AuthorsSet, x.s.Unsaid = nil, false, nil
+		x.s.Authors, x.s.AuthorsSet, x.s.Unsaid, x.s.HistorySkipped = nil, false, nil, false
 		x.addAuthors(append(named, x.in.By), "according to "+x.in.By)
 	}
 	x.markDeclared(x.s.Authors)
@@ -361,12 +365,21 @@ func (x *step) authorsBasis() string {
 }
 
 // authorsKnown reports whether all authors of the change are known.
-func (x *step) authorsKnown() bool { return x.s.AuthorsSet && len(x.s.Unsaid) == 0 }
+func (x *step) authorsKnown() bool {
+	return x.s.AuthorsSet && len(x.s.Unsaid) == 0 && !x.needsSkippedHistory()
+}
+
+// needsSkippedHistory reports whether a rule that was added after the build needs authors
+// that the build did not look for.
+func (x *step) needsSkippedHistory() bool { return x.s.HistorySkipped && x.needsAuthors() }
 
 // unknownAuthorsReason explains why the authors of the change are not known.
 func (x *step) unknownAuthorsReason() string {
 	for _, path := range sortedKeys(x.s.Unsaid) {
 		return fmt.Sprintf("the authors of this change are unknown (%s: %s)", path, x.s.Unsaid[path])
+	}
+	if x.s.AuthorsSet && x.needsSkippedHistory() {
+		return "the authors of this first deployment are unknown, because the rule that needs them was added after the build started; start a new run"
 	}
 	return "the authors of this change are not known yet"
 }

@@ -179,6 +179,9 @@ var plainIdentity = regexp.MustCompile(`^[A-Za-z0-9:@+._/-]+$`)
 // explainAuthors adds to a wait reason what to do about unidentified authors, and about
 // identifications that keep a user from approving.
 func (x *step) explainAuthors(a *Approval, r *events.WaitReason) {
+	if x.s.AuthorsSet && x.needsSkippedHistory() && x.dependsOnAuthors(a) {
+		r.Notes = append(r.Notes, render.Capitalize(x.unknownAuthorsReason()))
+	}
 	for _, author := range x.s.Authors {
 		if id := x.s.Identified[workflows.AuthorIdentity(author)]; id.As != "" && id.ConfirmedBy == "" && x.userByAuthor(author) == "" {
 			r.Notes = append(r.Notes, fmt.Sprintf("%s identified %s as %s, and counts as an author until another user confirms that with penstock identify",

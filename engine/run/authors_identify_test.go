@@ -107,3 +107,48 @@ func TestWhy_QuotesUnidentifiedAuthor(t *testing.T) {
 		t.Errorf("why suggests %s", next)
 	}
 }
+
+// A build skips the history if nothing needs its authors, and reports only the last one.
+func TestFirstDeployment_RuleAddedAfterBuildHasUnknownAuthors(t *testing.T) {
+	const workflow = `apiVersion: penstock/v1
+kind: Workflow
+metadata: {name: w}
+spec:
+  steps:
+    build: {task: build, with: {repository: 'https://git.acme.example/shop', commit: main}}
+    approve: {approval: {environments: [first], quorum: [{role: release-manager, count: 1}], expires: 24h}}
+    ship: {deploy: {environment: first, strategy: recreate, artifact: '${{ build.digest }}'}}
+---
+apiVersion: penstock/v1
+kind: Roles
+metadata: {name: accounts}
+spec: {permissions: [{roles: [release-manager], allow: [run.authors]}]}
+---
+apiVersion: penstock/v1
+kind: Environment
+metadata: {name: first}
+spec:
+  target: {local: {}}
+`
+	const rule = "  require: [{name: four eyes, expression: 'approvals.exists(a, !(a.user in run.authors))'}]\n"
+	w := newRunFixture(t, loadCatalog(t, parse.File{Name: "w.yaml", Content: []byte(workflow)}), "w")
+	w.applyInput(record.Input{ID: "start", Kind: record.InStart, By: "jonas", Start: &record.Start{Run: w.id, Workflow: "w", Core: run.CoreVersion}})
+	task := w.tasks["build"][0].ID
+	w.startAttempt(task, "w1")
+	w.reportResult(task, "w1", events.Result{Outcome: events.Succeeded, Facts: map[string]any{"commit": "c3", "authors": []any{"ana@acme.example"}},
+		Outputs: map[string]any{"digest": "sha256:aa", "size": 1, "durationMs": 1, "name": "shop", "commit": "c3", "sbom": "sha256:bb", "sbomComponents": 1}})
+	w.activateCatalog(loadCatalog(t, parse.File{Name: "w.yaml", Content: []byte(workflow + rule)}))
+	w.submitDecision("1", "marta", events.Approve, events.Decide{Content: w.openApprovalContent()})
+	if why := fmt.Sprintf("%+v", w.waitReasons()); w.state.At != "approve" || !strings.Contains(why, "added after the build started") {
+		t.Fatalf("the run is in state %s: %s", w.state.At, why)
+	}
+	w.submitDecision("2", "ana", events.NameAuthors, events.Decide{Authors: []string{"marta"}})
+	if w.state.At != "approve" {
+		t.Fatal("the approval of an author counted")
+	}
+	w.submitDecision("3", "li", events.Approve, events.Decide{Content: w.openApprovalContent()})
+	if w.state.At != "ship" {
+		t.Errorf("after li's approval, the run is in state %s: %+v", w.state.At, w.waitReasons())
+	}
+	w.verifyRecords()
+}

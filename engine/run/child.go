@@ -35,7 +35,7 @@ func (x *step) startChild(t *Task, c *workflows.Child) {
 
 // parentInfo returns the information that a child run receives about this run.
 func (x *step) parentInfo(t *Task) *record.Parent {
-	p := &record.Parent{Run: x.s.ID, Path: t.Path, Task: t.ID, RequestedBy: x.s.starter(), Authors: x.s.Authors, AuthorsSet: x.s.AuthorsSet}
+	p := &record.Parent{Run: x.s.ID, Path: t.Path, Task: t.ID, RequestedBy: x.s.starter(), Authors: x.s.Authors, AuthorsSet: x.s.AuthorsSet && !x.needsSkippedHistory()}
 	p.Source, p.Starter, p.Opener, p.Declared, p.Ranges = x.s.Source, x.s.Starter, x.s.Opener, x.s.Declared, x.s.Ranges
 	if x.s.Core >= coreVersionSources {
 		p.Built = x.s.Built

@@ -44,6 +44,10 @@ type State struct {
 	Source      record.Source            `json:"source,omitzero"`      // the source that was built, as reported by the build
 	Ran         map[string]record.Source `json:"ran,omitempty"`        // by environment: the source that was live when the run started
 
+	// HistorySkipped means that a build for a first deployment was not asked for the
+	// authors of the whole history, because nothing needed them then.
+	HistorySkipped bool `json:"historySkipped,omitempty"`
+
 	Opener     *record.Account                  `json:"opener,omitempty"`     // the account that opened the pull request, which is one of Authors
 	Identified map[string]record.Identification `json:"identified,omitempty"` // by canonical identity: who an author is whom Roles does not list
 	Declared   []string                         `json:"declared,omitempty"`   // canonical identities of authors that a user has accounted for in this run
