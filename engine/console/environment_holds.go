@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/penstock-cd/penstock/engine/internal/index/measures"
 	"github.com/penstock-cd/penstock/engine/internal/service"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
@@ -29,6 +30,7 @@ type holdsBody struct {
 	Pattern, Labels string   // the selection, as typed
 	Problem         string   // why the selection is invalid
 	Selected        []string // names of the selected environments
+	Omitted         []string // names of the production environments that are not selected
 	Stages          []string
 
 	Holds     []*activeHold // newest first
@@ -53,21 +55,18 @@ func (h *activeHold) Names() string { return render.And(render.Limit(h.Environme
 // Preview lists the selected environments.
 func (b *holdsBody) Preview() string { return render.And(render.Limit(b.Selected, maxPreviewedNames)) }
 
+// OmittedNames lists the first few production environments that are not selected.
+func (b *holdsBody) OmittedNames() string {
+	return render.And(render.Limit(b.Omitted, maxNamesPerHold))
+}
+
 func holdsPage(v *userRequest) page {
 	all := queryRequired[events.Environments](v, events.VerbEnvironments, events.ListEnvironments{Brief: true}).Environments
 	b := &holdsBody{Pattern: strings.TrimSpace(v.FormValue("pattern")), Labels: strings.TrimSpace(v.FormValue("labels")), Stages: v.loadDefinitions().loadPipelineOrder().stages}
 	if !v.Form.Has("pattern") && !v.Form.Has("labels") {
 		b.selectProduction(all)
 	}
-	labels, err := parseLabels(b.Labels)
-	if err != nil {
-		b.Problem = toSentence(err.Error())
-	}
-	for _, e := range all {
-		if err == nil && !e.Undefined && workflows.Match(cmp.Or(b.Pattern, "*"), e.Name) && service.HasLabels(e.Labels, labels) {
-			b.Selected = append(b.Selected, e.Name)
-		}
-	}
+	b.applySelection(all)
 	holds := groupHolds(all)
 	find := func(id string) int { return slices.IndexFunc(holds, func(h *activeHold) bool { return h.ID == id }) }
 	if i := find(v.FormValue("placed")); i >= 0 {
@@ -89,23 +88,52 @@ func holdsPage(v *userRequest) page {
 	return p
 }
 
-// selectProduction sets the default selection: the production stage, the environments
-// that are named like production, or else the last stage.
+// selectProduction sets the default selection: the label or pattern that matches the most
+// production environments and the fewest others, or else the last stage.
 func (b *holdsBody) selectProduction(all []events.EnvironmentView) {
-	isProduction := func(name string) bool { return name == "production" || name == "prod" }
-	if i := slices.IndexFunc(b.Stages, isProduction); i >= 0 {
-		b.Labels = "stage=" + b.Stages[i]
-		return
-	}
-	for _, pattern := range []string{"*production*", "*prod*"} {
-		if slices.ContainsFunc(all, func(e events.EnvironmentView) bool { return workflows.Match(pattern, e.Name) }) {
-			b.Pattern = pattern
-			return
+	var candidates []holdsBody
+	for _, e := range all {
+		for _, key := range []string{"stage", "tier"} {
+			label := key + "=" + e.Labels[key]
+			if e.Labels[key] != "" && isProduction(e) && !slices.ContainsFunc(candidates, func(c holdsBody) bool { return c.Labels == label }) {
+				candidates = append(candidates, holdsBody{Labels: label})
+			}
 		}
 	}
-	if len(b.Stages) > 0 {
+	var best *holdsBody
+	for _, c := range append(candidates, holdsBody{Pattern: "*production*"}, holdsBody{Pattern: "*prod*"}) {
+		c.applySelection(all)
+		if len(c.Selected) > 0 && (best == nil || cmp.Or(len(c.Omitted)-len(best.Omitted), len(c.Selected)-len(best.Selected)) < 0) {
+			best = &c
+		}
+	}
+	if best != nil {
+		b.Pattern, b.Labels = best.Pattern, best.Labels
+	} else if len(b.Stages) > 0 {
 		b.Labels = "stage=" + b.Stages[len(b.Stages)-1]
 	}
+}
+
+// applySelection lists the environments that the pattern and labels select, and the
+// production environments that they omit.
+func (b *holdsBody) applySelection(all []events.EnvironmentView) {
+	labels, err := parseLabels(b.Labels)
+	if err != nil {
+		b.Problem = toSentence(err.Error())
+		return
+	}
+	for _, e := range all {
+		if !e.Undefined && workflows.Match(cmp.Or(b.Pattern, "*"), e.Name) && service.HasLabels(e.Labels, labels) {
+			b.Selected = append(b.Selected, e.Name)
+		} else if isProduction(e) {
+			b.Omitted = append(b.Omitted, e.Name)
+		}
+	}
+}
+
+// isProduction reports whether the DORA metrics count an environment as production.
+func isProduction(e events.EnvironmentView) bool {
+	return !e.Undefined && measures.PlaceOf(e.Name, e.Labels).Production
 }
 
 // groupHolds returns the active holds: group holds first, and then the newest first.
