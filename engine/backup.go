@@ -160,16 +160,16 @@ func NeedTaskKey(dir string) (workers []string, needed bool) {
 
 // checkRestoreDir returns the entries of a data directory, or an error if an engine
 // has used the directory. It allows the files of an interrupted restore, which
-// backup.Read inspects, and the task signing key, which an operator may restore
-// first.
+// backup.Read inspects, the task signing key, which an operator may restore first,
+// and the folder from which the local target's applications run.
 func checkRestoreDir(dir string) (entries []string, err error) {
 	list, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	for _, e := range list {
-		if !slices.Contains([]string{"jetstream", "auth", "broker.json", broker.FormatFile, "lock", "stopped", "lost+found", taskKeyFile}, e.Name()) {
-			return nil, fmt.Errorf("data directory %s is not empty (it contains %s); restore the backup into an empty directory", dir, e.Name())
+		if !slices.Contains([]string{"jetstream", "auth", "broker.json", broker.FormatFile, "lock", "stopped", "lost+found", "targets", taskKeyFile}, e.Name()) {
+			return nil, fmt.Errorf("data directory %s is not empty (it contains %s); move its contents away, except targets, from which local applications run", dir, e.Name())
 		}
 		entries = append(entries, e.Name())
 	}
