@@ -126,6 +126,9 @@ type ListRuns struct {
 	Status   string `json:"status,omitempty" validate:"omitempty,oneof=running waiting done succeeded failed rejected expired cancelled superseded"` // only runs that are running, waiting or done, or that ended with this outcome
 	Limit    int    `json:"limit,omitempty" validate:"gte=0"`                                                                                        // maximum number of runs; defaults to 50 and is capped at 1000
 	Cursor   string `json:"cursor,omitempty"`                                                                                                        // the value of next from the previous page
+	// Cached allows the details of a run to be a moment old. Repeated requests are then
+	// much faster.
+	Cached bool `json:"cached,omitempty"`
 
 	// When any of the following filters is set, a page may have fewer runs than Limit
 	// and still have a Next cursor, from which the search continues.
@@ -183,16 +186,17 @@ type RunView struct {
 	Seats    []SeatView `json:"seats,omitempty"`
 	SeatsFor []string   `json:"seatsFor,omitempty"` // the environments that the pending approval applies to
 	// The following fields are set only in responses to run.get.
-	Inputs     map[string]any  `json:"inputs,omitempty"`     // inputs by name
-	Path       []Step          `json:"path,omitempty"`       // the states that the run has visited
-	Tasks      []TaskView      `json:"tasks,omitempty"`      // the tasks of the current state
-	Waiting    []WaitReason    `json:"waiting,omitempty"`    // what the run is waiting for
-	Outputs    map[string]any  `json:"outputs,omitempty"`    // outputs of the run, by name
-	Untold     []string        `json:"untold,omitempty"`     // notifications that were not delivered, each with its channel and the reason
-	Children   []string        `json:"children,omitempty"`   // IDs of the child runs
-	Signatures []SignatureView `json:"signatures,omitempty"` // the signatures and attestations of the run's artifacts
-	Ahead      []StateAhead    `json:"ahead,omitempty"`      // the states that follow if every state succeeds
-	Glass      []GlassView     `json:"glass,omitempty"`      // all emergency overrides that were used for the run
+	Environments []string        `json:"environments,omitempty"` // the environments that the run has entered or is waiting to enter
+	Inputs       map[string]any  `json:"inputs,omitempty"`       // inputs by name
+	Path         []Step          `json:"path,omitempty"`         // the states that the run has visited
+	Tasks        []TaskView      `json:"tasks,omitempty"`        // the tasks of the current state
+	Waiting      []WaitReason    `json:"waiting,omitempty"`      // what the run is waiting for
+	Outputs      map[string]any  `json:"outputs,omitempty"`      // outputs of the run, by name
+	Untold       []string        `json:"untold,omitempty"`       // notifications that were not delivered, each with its channel and the reason
+	Children     []string        `json:"children,omitempty"`     // IDs of the child runs
+	Signatures   []SignatureView `json:"signatures,omitempty"`   // the signatures and attestations of the run's artifacts
+	Ahead        []StateAhead    `json:"ahead,omitempty"`        // the states that follow if every state succeeds
+	Glass        []GlassView     `json:"glass,omitempty"`        // all emergency overrides that were used for the run
 	// Decisions are the decisions on the completed approvals and on the open one. They
 	// are also set in responses to run.why.
 	Decisions []DecisionView `json:"decisions,omitempty"`

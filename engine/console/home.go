@@ -24,9 +24,10 @@ type homeBody struct {
 	Closed []environmentInfo
 	Open   int // number of environments that accept deployments
 
-	MoreMine    bool // the user has active runs that are not in Mine
-	OtherFailed int  // number of runs that failed since yesterday and are not in Failed
-	MoreClosed  int  // number of closed environments that are not in Closed
+	MoreMine   bool // the user has active runs that are not in Mine
+	MoreFailed bool // more runs failed since yesterday than fit in Failed
+	Replaced   bool // a failed run is not in Failed because a later run replaced it
+	MoreClosed int  // number of closed environments that are not in Closed
 }
 
 // maxHomeRuns limits both the runs that the home page loads per status and the
@@ -43,8 +44,8 @@ func homePage(v *userRequest) page {
 	p := page{Name: "home", Tab: "/", Command: "penstock runs"}
 	var b homeBody
 	lists := map[string][]events.RunView{}
-	for status, limit := range map[string]int{"waiting": maxHomeRuns, "running": maxHomeRuns, "done": 1, events.Failed: 2 * maxFailedWorkflows} {
-		lists[status] = queryRequired[events.RunList](v, events.VerbList, events.ListRuns{Status: status, Limit: limit}).Runs
+	for status, limit := range map[string]int{"waiting": maxHomeRuns, "running": maxHomeRuns, "done": 1, events.Failed: maxCheckedFailures + 1} {
+		lists[status] = queryRequired[events.RunList](v, events.VerbList, events.ListRuns{Status: status, Limit: limit, Cached: true}).Runs
 	}
 	if len(lists["waiting"])+len(lists["running"])+len(lists["done"]) == 0 {
 		if b.First = loadOnboarding(v); b.First != nil {
@@ -95,7 +96,7 @@ func homePage(v *userRequest) page {
 	}
 	p.Title = b.pageTitle(p.Waits)
 	b.Going = b.Going[:min(len(b.Going), maxOtherRuns)]
-	b.Failed, b.OtherFailed = v.recentFailures(lists[events.Failed])
+	b.Failed, b.MoreFailed, b.Replaced = v.recentFailures(lists[events.Failed])
 	b.Mine, b.MoreMine = b.Mine[:min(len(b.Mine), maxOtherRuns)], len(b.Mine) > maxOtherRuns
 	if len(lists["done"]) > 0 {
 		b.Last = &lists["done"][0]

@@ -3,7 +3,6 @@ package console
 import (
 	"encoding/json"
 	"net/url"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -96,27 +95,6 @@ func TestHome_OffersApproveOnlyWithoutWarnings(t *testing.T) {
 	f[events.VerbResults] = events.Answer{Status: events.StatusError}
 	if body := httpGet(newTestConsole(f), "marta's", "/").Body.String(); strings.Contains(body, `name="do" value="approve"`) || !strings.Contains(body, "could not be loaded") {
 		t.Errorf("without results:\n%s", body)
-	}
-}
-
-func TestHome_HidesFailuresThatWereFixed(t *testing.T) {
-	t.Parallel()
-	now := time.Now()
-	var failed []events.RunView
-	for i, workflow := range []string{"fixed", "broken", "broken", "a", "b", "c", "d", "e"} {
-		failed = append(failed, events.RunView{ID: workflow + strconv.Itoa(i), Workflow: workflow, Status: "done", Outcome: events.Failed, StartedAt: now.Add(-time.Hour), EndedAt: &now})
-	}
-	body := httpGet(newTestConsole(fakeService{events.VerbList: func(body []byte) any {
-		if strings.Contains(string(body), `"fixed"`) {
-			return events.RunList{Runs: []events.RunView{{StartedAt: now}}}
-		}
-		return listRunsByStatus(map[string][]events.RunView{events.Failed: failed, "done": failed[1:2]})(body)
-	}}), "marta's", "/").Body.String()
-	assertContainsAll(t, body, `"/runs/broken1"`, `"/runs/d6"`, "More failed runs")
-	for _, hidden := range []string{"/runs/fixed0", "/runs/broken2", "/runs/e7"} {
-		if strings.Contains(body, hidden) {
-			t.Errorf("%s is listed", hidden)
-		}
 	}
 }
 

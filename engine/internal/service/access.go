@@ -129,10 +129,22 @@ func (s *Service) newPermissionQuery(who Principal, cat *workflows.Catalog, acti
 func (s *Service) denialReason(who Principal, action string, r workflows.Resource) string {
 	cat := s.o.Definitions.Current()
 	a := cat.Explain(s.newPermissionQuery(who, cat, action, r))
-	if len(cat.GrantsOf(who.Name)) == 0 && len(groupGrants(cat, who)) == 0 {
+	if !s.hasGrants(cat, who) {
 		return a.Why
 	}
 	return a.String()
+}
+
+// hasGrants reports whether the definitions grant anything to a principal or its groups.
+func (s *Service) hasGrants(cat *workflows.Catalog, who Principal) bool {
+	grants, known := s.grantCache.get(cat)
+	if !known { // listing them visits every environment
+		grants = cat.Grants()
+		s.grantCache.put(cat, grants, 1, 1)
+	}
+	return slices.ContainsFunc(grants, func(g events.Grant) bool {
+		return g.Who == who.Name || g.Kind == events.GrantGroup && slices.Contains(who.Groups, g.Who)
+	})
 }
 
 // actionByInputKind maps each kind of command to the action that it requires.

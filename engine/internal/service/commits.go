@@ -65,6 +65,10 @@ func (s *Service) findCommitHistory(ctx context.Context, commit string, runs []s
 		if h, known := s.commitHistoryCache.get(key); known {
 			return h, nil
 		}
+		line, indexed := s.o.Index.Run(id)
+		if searched, known := s.noHistoryCache.get(key); known && indexed && searched == line.Records {
+			continue
+		}
 		h, err := s.readCommitHistory(ctx, id, commit)
 		if err != nil {
 			return nil, err
@@ -73,6 +77,7 @@ func (s *Service) findCommitHistory(ctx context.Context, commit string, runs []s
 			s.commitHistoryCache.put(key, h, 1, maxCachedHistories)
 			return h, nil
 		}
+		s.noHistoryCache.put(key, line.Records, 1, maxCachedHistories)
 	}
 	return nil, nil
 }

@@ -111,6 +111,12 @@ func parallelMap[S, T any](items []S, read func(S) (T, error)) ([]T, error) {
 // readLastRecord reads a run from its last record. The view has no ID if the run is
 // no longer stored, and the state is nil if the record is unreadable.
 func (s *Service) readLastRecord(ctx context.Context, line index.Line) (events.RunView, *run.State, error) {
+	return s.readAndCacheRun(ctx, line, false)
+}
+
+// readAndCacheRun is readLastRecord. It caches the state if keep is set or an approval
+// is open.
+func (s *Service) readAndCacheRun(ctx context.Context, line index.Line, keep bool) (events.RunView, *run.State, error) {
 	e, err := s.o.Journal.Last(ctx, events.LogSubject(record.Run, line.ID))
 	if errors.Is(err, journal.ErrNotFound) {
 		return events.RunView{}, nil, nil
@@ -122,7 +128,7 @@ func (s *Service) readLastRecord(ctx context.Context, line index.Line) (events.R
 	if err != nil { // its partition is stopped, which is reported elsewhere
 		return events.RunView{ID: line.ID, Workflow: line.Workflow, Status: line.Status, Outcome: line.Outcome, StartedAt: line.StartedAt, Records: line.Records}, nil, nil
 	}
-	if state.Open != nil {
+	if state.Open != nil || keep {
 		if known, _ := s.waitingRunCache.get(state.ID); known.recordCount != r.V {
 			s.waitingRunCache.put(state.ID, waitingRun{r.V, state}, len(e.Data), maxWaitingRunCacheBytes)
 		}

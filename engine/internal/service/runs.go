@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/penstock-cd/penstock/engine/internal/audit"
@@ -114,6 +115,11 @@ func (s *Service) runDetails(ctx context.Context, who Principal, id string, with
 	view := run.Details(d, st, v, s.o.Owner.Now())
 	s.addTaskProgress(ctx, id, view.Tasks)
 	view.Children = s.o.Index.Children(id)
+	entered := slices.AppendSeq(st.ConcernedEnvironments(), maps.Keys(st.Taken)) // Taken also has deployments that failed or were undone
+	slices.Sort(entered)
+	for _, name := range slices.Compact(entered) {
+		view.Environments = append(view.Environments, s.displayName(name))
+	}
 	if view.Source, err = s.findRunSource(ctx, d, st); err != nil {
 		return nil, err
 	}

@@ -47,10 +47,10 @@ func (s *Service) searchRuns(ctx context.Context, who Principal, req events.List
 			return ruledOut
 		})
 		some, err := parallelMap(candidates, func(line index.Line) (listedRun, error) {
-			if w, _ := s.waitingRunCache.get(line.ID); w.state != nil && w.recordCount == line.Records && req.Mine {
+			if w, _ := s.waitingRunCache.get(line.ID); w.state != nil && w.recordCount == line.Records && (req.Mine || req.Cached) {
 				return listedRun{run.View(w.state, line.Records), w.state}, nil
 			}
-			view, st, err := s.readLastRecord(ctx, line)
+			view, st, err := s.readAndCacheRun(ctx, line, req.Cached)
 			if err == nil && (req.By != "" || needle != "") {
 				var t searchTerms
 				if st != nil {
@@ -200,8 +200,8 @@ const (
 	maxWaitingRunCacheBytes = 32 << 20 // total size of the cached runs' records
 )
 
-// waitingRun is the cached state of a run with an open approval, so that users who
-// poll for their approvals do not cause all records to be read again.
+// waitingRun is the cached state of a run that has an open approval or was in a cached
+// list, so that users who poll do not cause all records to be read again.
 type waitingRun struct {
 	recordCount int64
 	state       *run.State // read-only

@@ -37,6 +37,7 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/bus"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // Principal is an authenticated caller.
@@ -116,13 +117,15 @@ type Service struct {
 	backtestRollbacks     cache[backtestPageKey, map[string][]events.BacktestRollback]
 	reportOpenRuns        openRunCache
 	measuresCache         *measuresCache
-	searchTermCache       cache[string, searchTerms]              // keyed by run ID
-	waitingRunCache       cache[string, waitingRun]               // keyed by run ID
-	workflowByArtifact    sync.Map                                // artifact digest → a workflow with a run that refers to it
-	deployedDigestCache   cache[string, deployedDigests]          // keyed by environment
-	evidenceCache         cache[string, *runEvidence]             // keyed by run ID
-	commitHistoryCache    cache[[2]string, *events.CommitHistory] // keyed by run ID and commit
-	eventSourceCache      cache[string, events.RunSource]         // keyed by event ID
+	searchTermCache       cache[string, searchTerms]                // keyed by run ID
+	waitingRunCache       cache[string, waitingRun]                 // keyed by run ID
+	workflowByArtifact    sync.Map                                  // artifact digest → a workflow with a run that refers to it
+	deployedDigestCache   cache[string, deployedDigests]            // keyed by environment
+	evidenceCache         cache[string, *runEvidence]               // keyed by run ID
+	commitHistoryCache    cache[[2]string, *events.CommitHistory]   // keyed by run ID and commit
+	noHistoryCache        cache[[2]string, int64]                   // same keys; how many records the run had when no history was found
+	eventSourceCache      cache[string, events.RunSource]           // keyed by event ID
+	grantCache            cache[*workflows.Catalog, []events.Grant] // only the active definitions
 	definitionEffectCache cache[definitionChangeKey, []events.Meaning]
 	staleFlags            staleFlagCache
 	flagNames             atomic.Pointer[flagNames]
