@@ -209,3 +209,41 @@ func TestListRuns_Period(t *testing.T) {
 		}
 	}
 }
+
+func TestCompareEnvironments_OmitsCommitsOfUnreadableRuns(t *testing.T) {
+	t.Parallel()
+	s := newReadRestrictedHarness(t)
+	s.overrideResult = func(task *events.Task) *events.Result {
+		if task.Kind != "build" || task.With["commit"] == s.commitOf("v1") {
+			return nil
+		}
+		result := s.buildResult(task)
+		result.Facts["history"] = map[string]any{
+			"commits": []any{map[string]any{"commit": task.With["commit"], "subject": "Raise the fees", "author": "dev@shop.example", "parents": []any{-1}}},
+			"since":   map[string]any{s.commitOf("v1"): map[string]any{"bases": []any{s.commitOf("v1")}, "commits": 1}}}
+		return &result
+	}
+	s.approve("ana", s.startRelease("shop", "v1"))
+	s.startRelease("pay", "v2")
+	for _, pair := range [][2]string{{"store", "bank"}, {"bank", "store"}} {
+		for _, user := range []string{"dev", "kim"} { // dev's request fills the cache of commits
+			var got events.EnvironmentComparison
+			s.mustSucceed(user, events.VerbEnvCompare, events.CompareEnvironments{Environment: pair[0], With: pair[1], Commits: true}, &got)
+			if listed := strings.Contains(fmt.Sprint(got.Changes), "Raise the fees"); listed != (user == "dev") || got.Artifacts[0].Commits != 1 {
+				t.Errorf("%s compares %s: %+v", user, pair, got)
+			}
+		}
+	}
+}
+
+func TestGetRun_EnvironmentsIncludeFailedDeployment(t *testing.T) {
+	t.Parallel()
+	s := newCommitHarness(t)
+	s.overrideResult = func(task *events.Task) *events.Result {
+		return map[string]*events.Result{"deploy": failedResult("unhealthy")}[task.Kind]
+	}
+	var r events.RunView
+	if s.mustSucceed("dev", events.VerbGet, events.GetRun{Run: s.startRelease("release", "v1")}, &r); r.Outcome != events.Failed || strings.Join(r.Environments, " ") != "staging" {
+		t.Errorf("the run %s in %q", r.Outcome, r.Environments)
+	}
+}

@@ -80,7 +80,8 @@ func (set *evidenceSet) scans() []taskEvidence {
 // counterpart returns the scan of a live version that corresponds to t, which is one of
 // total scans, or nil.
 func (set *evidenceSet) counterpart(t taskEvidence, total int) *scanEvidence {
-	var found, last *scanEvidence
+	var found *scanEvidence
+	var last *taskEvidence
 	scans := 0
 	for i := range set.tasks {
 		switch c := &set.tasks[i]; {
@@ -91,13 +92,19 @@ func (set *evidenceSet) counterpart(t taskEvidence, total int) *scanEvidence {
 			found = c.scan
 			fallthrough
 		default:
-			last, scans = c.scan, scans+1
+			last, scans = c, scans+1
 		}
 	}
-	if scans == 1 && total == 1 { // the state was renamed, or another workflow deployed it
-		return last
+	if found == nil && scans == 1 && total == 1 && !areSiblings(*last, t) { // the state was renamed, or another workflow deployed it
+		return last.scan
 	}
 	return found
+}
+
+// areSiblings reports whether two tasks are members or branches of the same state. Those
+// with different names scan different things.
+func areSiblings(a, b taskEvidence) bool {
+	return a.workflow == b.workflow && topState(a.slot) == topState(b.slot) && a.slot != topState(a.slot) && b.slot != topState(b.slot)
 }
 
 // compareScan returns a scan with the status of each finding.
