@@ -640,3 +640,25 @@ func TestRollback_SummaryMarksJobsAndFailedTasks(t *testing.T) {
 	}
 	s.verifyRecords()
 }
+
+func TestRollbackPlan_NamesOnlyApproversWhoCount(t *testing.T) {
+	t.Parallel()
+	s := newDeployHarness(t, environmentDoc("production", `require: [{name: on call, expression: 'approvals.exists(a, "oncall" in a.roles)'}]`),
+		workflowDoc("shop", "", "approve: {approval: {environments: [production], expires: 1h}, next: production, onFail: stopped}", deployState("production", "done")))
+	s.approve("jonas", s.startRelease("shop", "v1"))
+	s.approve("jonas", s.startRelease("shop", "v2"))
+	var plan events.RollbackPlan
+	s.mustSucceed("ana", events.VerbEnvRollbackPlan, events.PlanRollback{Environment: "production"}, &plan)
+	if len(plan.Approvals) != 1 {
+		t.Fatalf("approvals: %+v", plan.Approvals)
+	}
+	var unneeded []string
+	for _, p := range plan.Approvals[0].People {
+		if p.Code == events.CannotUnneeded {
+			unneeded = append(unneeded, p.User)
+		}
+	}
+	if got := strings.Join(unneeded, " "); got != "ana li" {
+		t.Errorf("the approvals of %q would not count, want ana and li", got)
+	}
+}

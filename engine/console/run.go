@@ -160,6 +160,7 @@ type activityItem struct {
 	At         time.Time
 	Tone, Icon string
 	Text       string
+	Conditions []string // the failed conditions of a gate, which may quote expressions
 
 	environment string // the environment that the event refers to
 }
@@ -186,11 +187,20 @@ func loadActivity(v *userRequest, id string) (all []activityItem) {
 	return all
 }
 
+func isGateError(code string) bool { return code == events.CodeGate || code == events.CodeRuleError }
+
 func newActivityItem(e *events.Event, h *events.Happening) activityItem {
 	if e.Type == events.ApprovalRequested {
 		h.Missing = nil // it may quote expressions, and the approval panel has the current requirements
 	}
-	t := activityItem{At: e.Time, Icon: "arrow", Text: render.Event(e.Type, h, serverClock()), environment: h.Environment}
+	t := activityItem{At: e.Time, Icon: "arrow", environment: h.Environment}
+	if e.Type == events.GateEvaluated { // the event that ends the state names the gates
+		t.Conditions, h.Reasons = render.Limit(h.Reasons, maxListedItems), nil
+	}
+	if h.Error != nil && isGateError(h.Error.Code) {
+		h.Error.Message, _, _ = strings.Cut(h.Error.Message, "\n") // as in lists of runs
+	}
+	t.Text = render.Event(e.Type, h, serverClock())
 	switch e.Type {
 	case events.RunStarted:
 		t.Icon = "play"

@@ -173,7 +173,7 @@ func finishedRunBanner(b *runBody) statusBanner {
 	if b.Run.End != nil {
 		end := *b.Run.End
 		s.Strong = render.Sentence(render.End(b.Run.Outcome, end))
-		if end.Cause == events.EndedByState && (end.Code == events.CodeGate || end.Code == events.CodeRuleError) { // the message may quote expressions
+		if end.Cause == events.EndedByState && isGateError(end.Code) { // the message may quote expressions
 			s.Strong = render.OutcomeLabel(b.Run.Outcome) + " in " + end.State + failedChecks(b.Results)
 			s.More = []string{toSentence(end.Message)}
 			if caveats := render.Caveats(end); caveats != "" {

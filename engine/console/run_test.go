@@ -267,3 +267,27 @@ func TestDecision_RefusalSaysSo(t *testing.T) {
 	}
 	assertPageShows(t, w, "Your decision was not accepted: marta has already approved.")
 }
+
+func TestActivity_GateExpressionIsOnlyADetail(t *testing.T) {
+	t.Parallel()
+	var page events.EventPage
+	gateError := &events.TaskError{Code: events.CodeGate, Message: "gate \"risk\" failed\nscan.high == 0 is false"}
+	for eventType, h := range map[string]events.Happening{
+		events.GateEvaluated: {State: "verify", Outcome: events.Failed, Reasons: []string{"risk: scan.high == 0 is false"}},
+		events.StateLeft:     {State: "verify", Outcome: events.Failed, Error: gateError},
+		events.RunFinished:   {Outcome: events.Failed, Error: gateError},
+	} {
+		data, err := json.Marshal(h)
+		if err != nil {
+			t.Fatal(err)
+		}
+		page.Events = append(page.Events, events.Event{Type: eventType, Time: time.Now(), Data: data})
+	}
+	f := fakeWithWaitingRun()
+	f[events.VerbEvents] = page
+	body := httpGet(newTestConsole(f), "marta's", "/runs/r1").Body.String()
+	assertContainsAll(t, body, "verify failed: gate &#34;risk&#34; failed<", "<summary>Failed conditions</summary><p><code>risk: scan.high == 0 is false<")
+	if n := strings.Count(body, "scan.high"); n != 1 {
+		t.Errorf("the expression is shown %d times", n)
+	}
+}

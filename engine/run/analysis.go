@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/penstock-cd/penstock/engine/record"
@@ -320,13 +321,13 @@ func (x *step) metricText(t *Task, m *workflows.Metric, seen *Metric) string {
 	}
 	s := "metric " + m.Name + " " + cmp.Or(map[string]string{samplePass: "passed", sampleFail: "failed"}[seen.Last], "was inconclusive")
 	if n := len(seen.Samples); n > 0 {
-		s += " at " + record.Text(seen.Samples[n-1])
+		s += " at " + formatSample(seen.Samples[n-1])
 	}
 	if baseline := "the old version"; seen.Baseline != nil {
 		if t.isFlagRelease() {
 			baseline = "other users"
 		}
-		s += fmt.Sprintf(", compared with %s for %s", record.Text(*seen.Baseline), baseline)
+		s += fmt.Sprintf(", compared with %s for %s", formatSample(*seen.Baseline), baseline)
 	}
 	s += prefixIfSet(" because ", seen.Why)
 	if seen.Failed > 0 {
@@ -336,6 +337,16 @@ func (x *step) metricText(t *Task, m *workflows.Metric, seen *Metric) string {
 		s += fmt.Sprintf(" (%s; the limit is %d)", render.Count(seen.Neither, "inconclusive sample"), allowed)
 	}
 	return s
+}
+
+// formatSample rounds a sample to four significant digits, or to a whole number if it
+// has more digits than that.
+func formatSample(v float64) string {
+	if math.Abs(v) >= 1000 {
+		return record.Text(math.Round(v))
+	}
+	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(v, 'g', 4, 64), 64) // cannot fail
+	return record.Text(rounded)
 }
 
 // sampleInputs returns the inputs of a sample task: the query, the lookback window,

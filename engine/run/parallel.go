@@ -135,12 +135,13 @@ func branchError(name string, t *Task) *events.TaskError {
 
 // evalGate evaluates the gate of a parallel state. It evaluates every condition, so
 // that users see all failures together. A condition that cannot be evaluated fails.
+// The first line of the error, which lists show, names the gates. Expressions follow it.
 func (x *step) evalGate(st *workflows.State) *events.TaskError {
 	if len(st.Gate) == 0 {
 		return nil
 	}
 	extra, _ := x.s.Values[st.Name].(map[string]any) // let gate conditions refer to branches without the state name
-	var failed, failures, warnings []string
+	var failed, failures, details, warnings []string
 	code := events.CodeGate
 	for i, r := range st.Gate {
 		path := fmt.Sprintf("spec.states.%s.gate[%d]", st.Name, i)
@@ -160,10 +161,15 @@ func (x *step) evalGate(st *workflows.State) *events.TaskError {
 			case err != nil:
 				code = events.CodeRuleError
 				failed = append(failed, fmt.Sprintf("%s: cannot be evaluated: %v", r.Name, err))
-				failures = append(failures, fmt.Sprintf("cannot evaluate gate %q: %v", r.Name, err))
+				failures, details = append(failures, fmt.Sprintf("cannot evaluate gate %q", r.Name)), append(details, err.Error())
 			case !ok:
-				why := x.renderMessage(r.Message, extra, r.Require.Source+" is false")
-				failed, failures = append(failed, r.Name+": "+why), append(failures, fmt.Sprintf("gate %q failed: %s", r.Name, why))
+				fallback := r.Require.Source + " is false"
+				why := x.renderMessage(r.Message, extra, fallback)
+				failed = append(failed, r.Name+": "+why)
+				if why == fallback {
+					details, why = append(details, why), ""
+				}
+				failures = append(failures, fmt.Sprintf("gate %q failed%s", r.Name, prefixIfSet(": ", why)))
 			}
 		}
 		if missing := x.failedBranchReadBy(st, r.Warn); missing != "" {
@@ -187,7 +193,7 @@ func (x *step) evalGate(st *workflows.State) *events.TaskError {
 	if len(failed) == 0 {
 		return nil
 	}
-	return &events.TaskError{Code: code, Message: joinWithSemicolons(failures)}
+	return &events.TaskError{Code: code, Message: joinWithSemicolons(failures) + prefixIfSet("\n", joinWithSemicolons(details))}
 }
 
 // releaseFinishedBranchLocks releases the locks that no branch of a parallel state
