@@ -72,7 +72,7 @@ spec:
     verify:
       parallel:
         test: {task: test, with: {repository: '${{ inputs.checkout }}', commit: '${{ inputs.commit }}', command: [cp, results.xml, junit.xml], report: junit.xml, saveReport: true}}
-        scan: {task: scan, with: {repository: '${{ inputs.checkout }}', commit: '${{ inputs.commit }}', sarif: scan.sarif}}
+        scan: {task: scan, with: {repository: '${{ inputs.checkout }}', commit: '${{ inputs.commit }}', database: advisories}}
       gate: [{name: tests, require: test.failed <= 1}]
       next: staging
       onFail: stopped
@@ -95,13 +95,17 @@ type approverShop struct {
 func (s *approverShop) build(_ context.Context, job *workers.Job) events.Result {
 	commit := job.With["commit"].(string)
 	var history events.CommitHistory
+	var ancestry events.CommitAncestry
 	for line := range strings.Lines(s.repo.Git("log", "--format=%H %s", commit)) {
 		hash, subject, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if ancestry.Depth++; hash != commit {
+			ancestry.Ancestors += hash[:events.AncestorDigits]
+		}
 		history.Commits = append(history.Commits, events.HistoryCommit{Commit: hash, Subject: subject, Author: "ana@acme.example", Parents: []int{len(history.Commits) + 1}})
 	}
 	return events.Result{Outcome: events.Succeeded,
 		Outputs: map[string]any{"digest": fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(commit))), "name": "shop", "size": 1, "commit": commit, "sbom": "", "sbomComponents": 0, "durationMs": 1},
-		Facts: map[string]any{"commit": commit, events.FactHistory: history,
+		Facts: map[string]any{"commit": commit, events.FactHistory: history, events.FactAncestry: ancestry,
 			events.FactSignatures: []events.Signature{{Type: events.SignatureBuild, Key: events.KeyFingerprint(approverSignerKey), Commit: commit}}}}
 }
 
@@ -110,18 +114,22 @@ func scriptedPlan(context.Context, *workers.Job) events.Result {
 		"changes": []any{map[string]any{"action": "update", "object": "Deployment shop/web", "diff": " spec:\n-  replicas: 2\n+  replicas: 3\n"}}}}
 }
 
-// release commits a change with failed tests and high findings, and starts its run.
-func (s *approverShop) release(title string, failures, findings []string) (run, commit string) {
-	junit, results := strings.Repeat(`<testcase name="ok"/>`, 40), []string{}
+// vulnerableModule is a Go module with a high-severity advisory for all versions before 1.4.2.
+type vulnerableModule struct{ path, advisory, summary string }
+
+// release commits a change with failed tests and vulnerable dependencies, and starts its run.
+func (s *approverShop) release(title string, failures []string, modules ...vulnerableModule) (run, commit string) {
+	junit := strings.Repeat(`<testcase name="ok"/>`, 40)
 	for _, name := range failures {
 		junit += `<testcase classname="cart" name="` + name + `"><failure>off by one cent</failure></testcase>`
 	}
-	for _, f := range findings {
-		rule, text, _ := strings.Cut(f, " ")
-		results = append(results, fmt.Sprintf(`{"ruleId": %q, "level": "error", "message": {"text": %q}, "locations": [{"physicalLocation": {"artifactLocation": {"uri": "go.mod"}}}]}`, rule, text))
+	files := map[string]string{"version": fmt.Sprint(s.runs), "results.xml": "<testsuite>" + junit + "</testsuite>", "go.mod": "module acme.example/shop\n\ngo 1.26.0\n\n"}
+	for _, m := range modules {
+		files["go.mod"] += "require " + m.path + " v1.4.0\n"
+		files["advisories/"+m.advisory+".json"] = fmt.Sprintf(`{"id": %q, "summary": %q, "database_specific": {"severity": "HIGH"}, "affected": [{"package": {"ecosystem": "Go", "name": %q},
+			"ranges": [{"type": "SEMVER", "events": [{"introduced": "0"}, {"fixed": "1.4.2"}]}]}]}`, m.advisory, m.summary, m.path)
 	}
-	commit = s.repo.Commit(title, map[string]string{"version": fmt.Sprint(s.runs), "results.xml": "<testsuite>" + junit + "</testsuite>",
-		"scan.sarif": `{"version": "2.1.0", "runs": [{"tool": {"driver": {"name": "scanner"}}, "results": [` + strings.Join(results, ",") + `]}]}`})
+	commit = s.repo.Commit(title, files)
 	s.runScript(fmt.Sprintf("penstock run shop --input checkout=%s --input commit=%s --input title='%s'", s.repo.Dir, commit, title))
 	s.runs++
 	return s.waitForEvent("run.started", s.runs).Run, commit
@@ -151,13 +159,15 @@ func TestConsoleJobs_Approver(t *testing.T) {
 	url := s.credential(filepath.Join("data", engine.AdminFile)).HTTP
 	marta, li, ana, kofi := s.newBrowserUser(browser, url, "marta"), s.newBrowserUser(browser, url, "li"), s.newBrowserUser(browser, url, "ana"), s.newBrowserUser(browser, url, "kofi")
 
-	const known, fixed, bypass = "CVE-2026-0500 Slow parsing of long headers", "CVE-2026-1000 Open redirect", "CVE-2026-2000 Authentication bypass in the session library"
-	first, live := s.release("Open the shop", nil, []string{known, fixed})
+	known := vulnerableModule{"acme.example/headers", "CVE-2026-0500", "Slow parsing of long headers"}
+	fixed := vulnerableModule{"acme.example/router", "CVE-2026-1000", "Open redirect"}
+	bypass := vulnerableModule{"acme.example/session", "CVE-2026-2000", "Authentication bypass in the session library"}
+	first, live := s.release("Open the shop", nil, known, fixed)
 	s.waitForEvent("approval.requested", 1)
 	s.runScript("penstock approve --credential marta.json " + first)
 	s.waitForEvent("run.finished", 1)
 
-	broken, _ := s.release("Add coupons", []string{"TestCoupon", "TestTotal"}, []string{known})
+	broken, _ := s.release("Add coupons", []string{"TestCoupon", "TestTotal"}, known)
 	s.waitForEvent("run.finished", 2)
 	if why := s.runScript("penstock why " + broken); !strings.Contains(why, "verify.test: 2 of 42 tests failed") || !strings.Contains(why, "TestCoupon") {
 		t.Errorf("penstock why does not name the failed tests:\n%s", why)
@@ -185,7 +195,7 @@ func TestConsoleJobs_Approver(t *testing.T) {
 	approvals, decisions := 1, 1
 	startWaitingRun := func() (run, commit string) {
 		s.repo.Commit("Rename \u202egnp.exe", map[string]string{"name": fmt.Sprint(approvals)})
-		run, commit = s.release("Round totals to the cent", []string{"TestRounding"}, []string{known, bypass})
+		run, commit = s.release("Round totals to the cent", []string{"TestRounding"}, known, bypass)
 		approvals++
 		s.waitForEvent("approval.requested", approvals)
 		return run, commit
@@ -216,6 +226,11 @@ func TestConsoleJobs_Approver(t *testing.T) {
 		for _, want := range []string{"Rename \ufffdgnp.exe", "TestRounding", "replicas: 3", "signed by ci", "live in staging"} {
 			if !strings.Contains(page, want) {
 				t.Errorf("the page lacks %q:\n%s", want, page)
+			}
+		}
+		for _, warning := range []string{"Changes may be lost", "not checked"} {
+			if strings.Contains(page, warning) {
+				t.Errorf("the page warns %q:\n%s", warning, page)
 			}
 		}
 		j.waitFor("/CVE-2026-2000.*New.*CVE-2026-0500.*Already live/s.test(document.getElementById('findings').innerText)")
