@@ -21,6 +21,9 @@ type ReadMeasures struct {
 	// that contains its start.
 	By   string `json:"by,omitempty" validate:"omitempty,oneof=week"`
 	Zone string `json:"zone,omitempty" validate:"max=100"` // time zone in which days and weeks start
+	// OnlyTotalByWeek omits the weeks of each service and environment, which are most of
+	// the response in a large installation.
+	OnlyTotalByWeek bool `json:"onlyTotalByWeek,omitempty"`
 }
 
 // Measures holds the DORA metrics of a period. docs/dora.md defines each of

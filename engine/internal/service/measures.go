@@ -36,7 +36,8 @@ func (s *Service) getMeasures(ctx context.Context, who Principal, req events.Rea
 
 func (s *Service) newMeasuresQuery(req events.ReadMeasures) (q measures.Query, err error) {
 	now, cat := s.Now(), s.o.Definitions.Current()
-	q = measures.Query{From: req.From, To: req.To, ByWeek: req.By != "", Environment: req.Environment, Service: req.Service, Places: map[string]measures.Place{}}
+	q = measures.Query{From: req.From, To: req.To, ByWeek: req.By != "", OnlyTotalByWeek: req.OnlyTotalByWeek,
+		Environment: req.Environment, Service: req.Service, Places: map[string]measures.Place{}}
 	if q.Zone, err = workflows.Zone(req.Zone); err != nil || req.Zone == "Local" {
 		return q, requestErrorf(events.CodeInvalid, "unknown time zone %q; use a name such as Europe/Stockholm", req.Zone)
 	}

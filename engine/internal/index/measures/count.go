@@ -69,6 +69,7 @@ type Query struct {
 	From, To             time.Time
 	Zone                 *time.Location
 	ByWeek               bool
+	OnlyTotalByWeek      bool             // with ByWeek, services and environments have no weeks
 	Places               map[string]Place // keyed by the environment name that runs use
 	Environment, Service string           // optional filters; Environment is the name that runs use
 	Reads                func(workflow string) bool
@@ -79,17 +80,24 @@ type Query struct {
 type History struct {
 	runs        []Run
 	deployments func() []*judged
+	runsByID    func() map[string]*Run
 }
 
 // NewHistory returns the history of runs, which must not be modified afterward.
 func NewHistory(runs []Run) *History {
-	return &History{runs, sync.OnceValue(func() []*judged { return judge(runs) })}
+	indexRuns := func() map[string]*Run {
+		byID := make(map[string]*Run, len(runs))
+		for i := range runs {
+			byID[runs[i].ID] = &runs[i]
+		}
+		return byID
+	}
+	return &History{runs, sync.OnceValue(func() []*judged { return judge(runs) }), sync.OnceValue(indexRuns)}
 }
 
 // Count computes the metrics for a period.
 func (h *History) Count(q Query) events.Measures {
-	runs := h.runs
-	q.adjustStart(runs)
+	q.adjustStart(h.runs)
 	out := events.Measures{From: q.From.UTC(), To: q.To.UTC(), Zone: q.Zone.String(), Services: []events.Measure{}, Environments: []events.Measure{},
 		Time: []events.TimeSpent{}, Waits: []events.Wait{}}
 	asked := q.selectedEnvironments()
@@ -108,9 +116,11 @@ func (h *History) Count(q Query) events.Measures {
 			in[d.Environment] = append(in[d.Environment], d)
 		}
 	}
+	rowsByWeek := q.ByWeek && !q.OnlyTotalByWeek
+	out.Environments = slices.Grow(out.Environments, len(asked))
 	for _, id := range asked {
 		p := q.Places[id]
-		m := q.measure(in[id])
+		m := q.measure(in[id], rowsByWeek)
 		m.Environment, m.Stage, m.Production = p.Name, p.Stage, p.Production
 		if p.labelled {
 			m.Service = p.Service
@@ -122,13 +132,13 @@ func (h *History) Count(q Query) events.Measures {
 		services[q.Places[id].Service] = append(services[q.Places[id].Service], id)
 	}
 	for _, name := range slices.Sorted(maps.Keys(services)) {
-		m := q.measure(mergeDeployments(in, services[name]))
+		m := q.measure(mergeDeployments(in, services[name]), rowsByWeek)
 		m.Service = name
 		out.Services = append(out.Services, m)
 	}
 	all := mergeDeployments(in, total)
-	out.Total = q.measure(all)
-	q.addTimeBreakdown(runs, all, &out)
+	out.Total = q.measure(all, q.ByWeek)
+	q.addTimeBreakdown(h, all, &out)
 	return out
 }
 
@@ -186,20 +196,26 @@ func mergeDeployments(in map[string][]*judged, places []string) (list []*judged)
 		return in[places[0]]
 	}
 	type brought struct {
-		run, artifact string
-		nth           int
-		served        bool
+		run      *Run
+		artifact string
+		nth      int
+		served   bool
 	}
-	known := map[brought]*judged{}
+	size := 0
+	for _, id := range places {
+		size += len(in[id])
+	}
+	positions := make(map[brought]int, size) // in list
 	for _, id := range places {
 		for _, d := range in[id] {
-			k := brought{d.run.ID, d.version, d.nth, d.Served > 0}
-			j := known[k]
-			if j == nil {
-				j = new(*d)
-				known[k], list = j, append(list, j)
+			k := brought{d.run, d.version, d.nth, d.Served > 0}
+			i, known := positions[k]
+			if !known {
+				positions[k], list = len(list), append(list, d)
 				continue
 			}
+			j := new(*list[i]) // the history is shared between queries
+			list[i] = j
 			if d.at() > j.at() {
 				j.Live, j.Served = d.Live, d.Served
 			}
@@ -210,10 +226,11 @@ func mergeDeployments(in map[string][]*judged, places []string) (list []*judged)
 	return list
 }
 
-// measure computes the metrics of deployments for the period and for each week.
-func (q *Query) measure(list []*judged) events.Measure {
+// measure computes the metrics of deployments for the period and, if weekly, for each
+// week.
+func (q *Query) measure(list []*judged, weekly bool) events.Measure {
 	m := computeMetrics(list, q.To.Sub(q.From))
-	if !q.ByWeek {
+	if !weekly {
 		return m
 	}
 	byWeek := map[[2]int][]*judged{}

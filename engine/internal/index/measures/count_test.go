@@ -180,7 +180,11 @@ func TestCount_MultiRegionRunIsOneServiceDeployment(t *testing.T) {
 	second := r.Deployments[0]
 	second.Environment, second.Served, second.Live = "edge-2", millisAt(4*hour), millisAt(4*hour)
 	r.Deployments = append(r.Deployments, second)
-	out := countRuns([]Run{r}, q)
+	history := NewHistory([]Run{r})
+	out := history.Count(q)
+	if diff := cmp.Diff(out, history.Count(q)); diff != "" {
+		t.Errorf("counting changed the history (-first +second):\n%s", diff)
+	}
 	if len(out.Environments) != 2 || out.Environments[1].Deployments != 1 || out.Environments[1].Environment != "edge-2" {
 		t.Errorf("by environment: %+v", out.Environments)
 	}
@@ -266,6 +270,25 @@ func TestCount_WeeksStartOnMondayInRequestedZone(t *testing.T) {
 	got := weeks("Europe/Stockholm")
 	if len(got) != 12 || got[1] != "2026-W44 Mon 26 00:00 0" || got[10] != "2026-W53 Mon 28 00:00 0" || got[11] != "2027-W01 Mon 04 00:00 0" {
 		t.Errorf("%q", got)
+	}
+}
+
+func TestCount_OnlyTotalByWeek(t *testing.T) {
+	t.Parallel()
+	q, runs := testQuery(), []Run{deployRun("v1", hour), deployRun("v2", 200*hour)}
+	q.ByWeek = true
+	want := countRuns(runs, q)
+	for _, rows := range [][]events.Measure{want.Services, want.Environments} {
+		for i := range rows {
+			if len(rows[i].Weeks) == 0 {
+				t.Errorf("no weeks by default in %+v", rows[i])
+			}
+			rows[i].Weeks = nil
+		}
+	}
+	q.OnlyTotalByWeek = true
+	if diff := cmp.Diff(want, countRuns(runs, q)); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 

@@ -14,20 +14,38 @@ const maxTimeRows = 200
 // stateKey identifies a workflow state for one environment.
 type stateKey struct{ workflow, state, environment string }
 
-// stateTimes holds the time spent in one state, with one value per run.
+// runTimes holds durations in milliseconds, with one value per run.
+type runTimes struct {
+	ms   []int64
+	last *Run // the run of the last value
+}
+
+// add adds ms to the value of r. The calls for one run must be consecutive.
+func (t *runTimes) add(r *Run, ms int64) {
+	if t.last != r {
+		t.ms, t.last = append(t.ms, 0), r
+	}
+	t.ms[len(t.ms)-1] += ms
+}
+
+// stateTimes holds the time spent in one state.
 type stateTimes struct {
-	people, queue, tasks []int64
+	stateKey
+	people, queue, tasks runTimes
 	positions            int // sum of the state's positions within the runs
 }
 
 // meanPosition returns the average position of the state within a run.
-func (s *stateTimes) meanPosition() float64 { return float64(s.positions) / float64(len(s.tasks)) }
+func (s *stateTimes) meanPosition() float64 { return float64(s.positions) / float64(len(s.tasks.ms)) }
+
+// waitKey identifies what runs waited for. environment is a display name.
+type waitKey struct{ environment, what string }
 
 // addTimeBreakdown adds to out the time spent by the runs that made the
 // deployments, and by their ancestors.
-func (q *Query) addTimeBreakdown(runs []Run, list []*judged, out *events.Measures) {
-	changes := changesOf(runs, list)
-	at, waits := map[stateKey]*stateTimes{}, map[events.Wait][]int64{}
+func (q *Query) addTimeBreakdown(h *History, list []*judged, out *events.Measures) {
+	changes := h.changesOf(list)
+	at, waits := map[stateKey]*stateTimes{}, map[waitKey]*runTimes{}
 	var before []int64
 	for _, r := range changes {
 		if !q.Reads(r.Workflow) {
@@ -42,32 +60,31 @@ func (q *Query) addTimeBreakdown(runs []Run, list []*judged, out *events.Measure
 		}
 	}
 	out.Before = span(before)
-	for _, k := range slices.SortedFunc(maps.Keys(at), func(a, b stateKey) int {
-		return cmp.Or(cmp.Compare(a.workflow, b.workflow), cmp.Compare(at[a].meanPosition(), at[b].meanPosition()), cmp.Compare(a.state, b.state), cmp.Compare(a.environment, b.environment))
-	}) {
-		s := at[k]
-		out.Time = append(out.Time, events.TimeSpent{Workflow: k.workflow, State: k.state, Environment: q.name(k.environment),
-			People: span(s.people), Queue: span(s.queue), Tasks: span(s.tasks)})
+	states := slices.SortedFunc(maps.Values(at), func(a, b *stateTimes) int {
+		if a.workflow != b.workflow {
+			return cmp.Compare(a.workflow, b.workflow)
+		}
+		return cmp.Or(cmp.Compare(a.meanPosition(), b.meanPosition()), cmp.Compare(a.state, b.state), cmp.Compare(a.environment, b.environment))
+	})
+	for _, s := range states[:min(maxTimeRows, len(states))] {
+		out.Time = append(out.Time, events.TimeSpent{Workflow: s.workflow, State: s.state, Environment: q.name(s.environment),
+			People: span(s.people.ms), Queue: span(s.queue.ms), Tasks: span(s.tasks.ms)})
 	}
-	for w, ms := range waits {
-		w.Span = span(ms)
-		out.Waits = append(out.Waits, w)
+	for k, w := range waits {
+		out.Waits = append(out.Waits, events.Wait{Environment: k.environment, What: k.what, Kind: kindOf(k.what), Span: span(w.ms)})
 	}
 	slices.SortFunc(out.Waits, func(a, b events.Wait) int {
 		return cmp.Or(-cmp.Compare(a.Median*int64(a.Of), b.Median*int64(b.Of)), cmp.Compare(a.What, b.What), cmp.Compare(a.Environment, b.Environment))
 	})
-	out.Time, out.Waits = out.Time[:min(maxTimeRows, len(out.Time))], out.Waits[:min(maxTimeRows, len(out.Waits))]
+	out.Waits = out.Waits[:min(maxTimeRows, len(out.Waits))]
 }
 
 // changesOf returns the runs whose deployments went live, and their ancestors.
-func changesOf(runs []Run, list []*judged) (changes []*Run) {
-	byID, taken := make(map[string]*Run, len(runs)), make(map[string]bool, len(list))
-	for i := range runs {
-		byID[runs[i].ID] = &runs[i]
-	}
+func (h *History) changesOf(list []*judged) (changes []*Run) {
+	byID, taken := h.runsByID(), make(map[*Run]bool, len(list))
 	for _, d := range list {
-		for r := d.run; d.Live > 0 && r != nil && !taken[r.ID]; r = byID[r.Parent] {
-			taken[r.ID] = true
+		for r := d.run; d.Live > 0 && r != nil && !taken[r]; r = byID[r.Parent] {
+			taken[r] = true
 			changes = append(changes, r)
 		}
 	}
@@ -75,35 +92,36 @@ func changesOf(runs []Run, list []*judged) (changes []*Run) {
 }
 
 // addRunTimes adds the time that one run spent in each state and wait.
-func (q *Query) addRunTimes(r *Run, at map[stateKey]*stateTimes, waits map[events.Wait][]int64) {
-	type share struct{ people, queue, tasks int64 }
-	own, waited := map[stateKey]*share{}, map[events.Wait]int64{}
+func (q *Query) addRunTimes(r *Run, at map[stateKey]*stateTimes, waits map[waitKey]*runTimes) {
 	for i, s := range r.Spent {
 		k := stateKey{r.Workflow, s.State, s.Environment}
-		if own[k] == nil {
-			own[k] = &share{}
-			if at[k] == nil {
-				at[k] = &stateTimes{}
-			}
-			at[k].positions += i
+		state := at[k]
+		if state == nil {
+			state = &stateTimes{stateKey: k}
+			at[k] = state
 		}
-		w := events.Wait{Environment: q.name(s.Environment), What: s.What, Kind: kindOf(s.What)}
-		switch w.Kind {
+		if state.tasks.last != r { // the run's first time in this state counts in all three medians
+			state.positions += i
+			state.people.add(r, 0)
+			state.queue.add(r, 0)
+			state.tasks.add(r, 0)
+		}
+		switch kindOf(s.What) {
 		case events.WaitPeople:
-			own[k].people += s.Ms
+			state.people.add(r, s.Ms)
 		case events.WaitQueue:
-			own[k].queue += s.Ms
+			state.queue.add(r, s.Ms)
 		default:
-			own[k].tasks += s.Ms
+			state.tasks.add(r, s.Ms)
 			continue
 		}
-		waited[w] += s.Ms
-	}
-	for k, s := range own {
-		at[k].people, at[k].queue, at[k].tasks = append(at[k].people, s.people), append(at[k].queue, s.queue), append(at[k].tasks, s.tasks)
-	}
-	for w, ms := range waited {
-		waits[w] = append(waits[w], ms)
+		w := waitKey{q.name(s.Environment), s.What}
+		wait := waits[w]
+		if wait == nil {
+			wait = &runTimes{}
+			waits[w] = wait
+		}
+		wait.add(r, s.Ms)
 	}
 }
 
