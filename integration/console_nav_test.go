@@ -171,7 +171,8 @@ func TestConsoleJobs_Lookups(t *testing.T) {
 			j.waitFor(fmt.Sprintf("document.querySelector('.nav [aria-current]').textContent.includes(%q)", label))
 			j.screenshot("nav-" + strings.ToLower(strings.Fields(label)[0]))
 		}
-		for _, path := range []string{"/me", "/audit", "/audit/definitions", "/workflows/shop", "/definitions/Roles/acme", "/runs/new?workflow=shop", "/jump?q=shop"} {
+		for _, path := range []string{"/me", "/audit", "/audit/definitions", "/workflows/shop", "/definitions/Roles/acme", "/runs/new?workflow=shop", "/jump?q=shop",
+			"/runs/new", "/flags/feature-001", "/definitions/Environment/shop-production", "/runs/" + runs[0], "/runs/" + runs[0] + "/record"} {
 			j.runActions(chromedp.Navigate(url + path))
 			j.screenshot("page" + strings.NewReplacer("/", "-", "?", "-").Replace(path))
 			if text := j.pageText(); strings.Contains(text, d.dir) {

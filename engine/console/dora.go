@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -31,6 +32,16 @@ type periodOption struct {
 	Here     bool
 }
 
+// waitLabels names what runs waited for.
+var waitLabels = map[string]string{
+	events.WaitApproval: "Approval", events.WaitEvent: "Event", events.WaitHeld: "Run on hold", events.WaitKey: "Concurrency key", events.WaitLock: "Lock",
+	events.WaitPaused: "Paused run", events.WaitPool: "Worker pool access", events.WaitPromotion: "Earlier environment", events.WaitRule: "Requirements",
+	events.WaitTimer: "Timer", events.WaitWindow: "Deployment window or hold", events.WaitWorker: "Worker",
+}
+
+// WaitLabel returns the label of a value of events.Wait.What.
+func (doraBody) WaitLabel(what string) string { return cmp.Or(waitLabels[what], what) }
+
 // doraMetric is one of the four DORA metrics, with its weekly chart.
 type doraMetric struct {
 	Name, Value, Unit, Note string
@@ -60,7 +71,7 @@ func doraPage(v *userRequest) page {
 		}
 		chosen = n
 	}
-	b := doraBody{Weeks: chosen, Asked: events.ReadMeasures{Environment: q.Get("environment"), Service: q.Get("service"), By: "week",
+	b := doraBody{Weeks: chosen, Asked: events.ReadMeasures{Environment: q.Get("environment"), Service: q.Get("service"), By: "week", OnlyTotalByWeek: true,
 		From: time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, -7*chosen)}}
 	b.Measures = queryRequired[events.Measures](v, events.VerbMeasures, b.Asked)
 	for _, w := range reportingPeriods {

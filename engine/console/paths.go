@@ -21,13 +21,13 @@ func fileLabel(file string) string {
 // name or the URL of a remote repository unchanged.
 func sourceLabel(source string) string {
 	if dir, ok := strings.CutPrefix(source, "folder:"); ok {
-		return "folder " + path.Base(dir)
+		return path.Base(dir) + " folder"
 	}
 	if name, ok := strings.CutPrefix(source, "apply:"); ok {
 		return "penstock apply (" + fileLabel(name) + ")"
 	}
 	if local := strings.TrimPrefix(strings.TrimPrefix(source, "git+"), "file://"); path.IsAbs(local) {
-		return "repository " + path.Base(local)
+		return path.Base(local) + " repository"
 	}
 	return source
 }

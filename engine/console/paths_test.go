@@ -22,8 +22,8 @@ func TestPages_HideServerPaths(t *testing.T) {
 		events.VerbAuditLog: events.AuditPage{Entries: []events.AuditEntry{{Seq: 1, By: source, Verb: events.VerbOwner, What: `{"owner":"` + source + `"}`},
 			{Seq: 2, By: "li", Verb: "session.begin", What: `{"beganAt":"2026-10-01T09:00:00Z","endsAt":"2026-10-01T21:00:00Z","for":"browser"}`}}},
 	}, d))
-	for path, want := range map[string]string{"/me": "people.yaml:28", "/server": "folder workflows", "/definitions": "people.yaml:3: unknown key", "/workflows/release": "li may (people.yaml:28)",
-		"/runs/new?workflow=release": "li may (people.yaml:28)", "/definitions/Workflow/release": "folder workflows", "/audit/definitions": "folder workflows",
+	for path, want := range map[string]string{"/me": "people.yaml:28", "/server": "workflows folder", "/definitions": "people.yaml:3: unknown key", "/workflows/release": "li may (people.yaml:28)",
+		"/runs/new?workflow=release": "li may (people.yaml:28)", "/definitions/Workflow/release": "workflows folder", "/audit/definitions": "workflows folder",
 		"/audit": "Expires: Oct 1, 2026, 21:00 UTC", "/flags": "li may (people.yaml:28)"} {
 		w := httpGet(h, "marta's", path)
 		if assertPageShows(t, w, want); strings.Contains(w.Body.String(), "private") || strings.Contains(w.Body.String(), "beganAt") {
