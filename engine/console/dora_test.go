@@ -13,7 +13,7 @@ func TestDORAMetrics_FormattedAndChartedByWeek(t *testing.T) {
 	total := events.Measure{Deployments: 24, PerWeek: 2, LeadTime: events.Span{Of: 24, Median: 7200, Slow: 90000}, Failed: 3, FailRate: 0.125, Recovery: events.Span{Of: 1, Median: 60, Few: true},
 		Weeks: []events.Measure{{Week: "2026-W50", Deployments: 20}, {Week: "2026-W51", Deployments: 4}}}
 	m := events.Measures{Total: total, Services: []events.Measure{{Service: "shop", Deployments: 4, Few: true, Failed: 1}},
-		Time: []events.TimeSpent{{Workflow: "release", State: "ask", People: events.Span{Of: 9, Median: 300}, Tasks: events.Span{Of: 9, Median: 100}}},
+		Time:  []events.TimeSpent{{Workflow: "release", State: "ask", People: events.Span{Of: 9, Median: 300}, Tasks: events.Span{Of: 9, Median: 100}}},
 		Waits: []events.Wait{{What: events.WaitKey, Kind: events.WaitQueue}}}
 	h := newTestConsole(fakeService{events.VerbMeasures: func(body []byte) any { captureRequest(&q)(body); return m }})
 	w := httpGet(h, "marta's", "/measures?weeks=4&service=shop")
