@@ -781,6 +781,9 @@ type DefinitionText struct {
 	Definition
 	Line int    `json:"line,omitempty"` // line of the file at which the document starts
 	Text string `json:"text"`
+	// Redacted means that the text of an environment omits its target, config and secrets,
+	// because the caller may not read them.
+	Redacted bool `json:"redacted,omitempty"`
 }
 
 // ServerInfo describes the engine and the status of the installation.
@@ -960,6 +963,9 @@ type EnvironmentView struct {
 	// Drift describes how the running application differs from what was deployed. It is
 	// set once the difference has lasted a minute.
 	Drift string `json:"drift,omitempty"`
+	// Uncertain is why `artifact` and `live` may not be what is running: failed, drift or
+	// unconfirmed.
+	Uncertain string `json:"uncertain,omitempty"`
 	// SupervisorOutdated means that the environment's supervisor is older than the worker.
 	// The next deployment or restart replaces it.
 	SupervisorOutdated bool `json:"supervisorOutdated,omitempty"`
@@ -987,6 +993,13 @@ type EnvironmentView struct {
 	Behind     []EnvironmentComparison `json:"behind,omitempty"`
 	RestartDue bool                    `json:"restartDue,omitempty"` // whether the target, config or secret references changed after the last deployment
 }
+
+// Reasons why an environment may not be running the version that was deployed last.
+const (
+	UncertainFailed      = "failed"      // a failed deployment left it in an unknown state
+	UncertainDrift       = "drift"       // a worker has reported a difference for a minute
+	UncertainUnconfirmed = "unconfirmed" // a worker has reported a difference for less than a minute
+)
 
 // FreezeView is a period during which an environment accepts no deployments.
 type FreezeView struct {

@@ -49,6 +49,7 @@ type CommitEnvironment struct {
 	Run         string     `json:"run,omitempty"`       // ID of the run that the status refers to
 	EndedBy     string     `json:"endedBy,omitempty"`   // ID of the run that rolled the commit back or replaced it
 	At          *time.Time `json:"at,omitempty"`        // when the live version was deployed, or when the deployment or run ended
+	Uncertain   string     `json:"uncertain,omitempty"` // why the environment may not be running what was deployed: failed, drift or unconfirmed
 }
 
 // CommitRun is a run that includes a commit.

@@ -106,4 +106,5 @@ type PriorDeployment struct {
 	Instances   int            `json:"instances,omitempty"` // while it is live, the number of instances that a worker observes
 	Healthy     int            `json:"healthy,omitempty"`   // how many of those are healthy
 	Drift       string         `json:"drift,omitempty"`     // while it is live, how the running application differs from it
+	Uncertain   string         `json:"uncertain,omitempty"` // while it is live, why it may not be what is running: failed, drift or unconfirmed
 }

@@ -165,7 +165,7 @@ const (
 	RelationSame    = "same"
 	RelationBehind  = "behind"
 	RelationAhead   = "ahead"
-	RelationUnknown = "unknown" // the histories diverged, a commit is not known, or one environment lacks the artifact
+	RelationUnknown = "unknown" // the histories diverged, a commit or what is running is not known, or one environment lacks the artifact
 )
 
 // ArtifactComparison compares one artifact in two environments.
@@ -175,6 +175,9 @@ type ArtifactComparison struct {
 	There    *ArtifactView `json:"there,omitempty"`   // what is live in the other environment
 	Relation string        `json:"relation"`          // how the environment relates to the other one: same, behind, ahead or unknown
 	Commits  int           `json:"commits,omitempty"` // by how many commits it is behind or ahead; missing if that is unknown
+
+	HereUncertain  string `json:"hereUncertain,omitempty"`  // why `here` may not be what is running: failed, drift or unconfirmed. The relation is then never same
+	ThereUncertain string `json:"thereUncertain,omitempty"` // the same for `there`
 }
 
 // MarkArtifact marks an artifact as bad. It can then no longer be deployed to the

@@ -21,10 +21,13 @@ func (a *app) environmentsCommand() *cobra.Command {
 		Long: `Lists environments. RUNNING shows how many instances are healthy, as reported by
 a worker. "!" marks drift that has lasted for a minute: nothing is running, a
 different artifact is running, instances are unhealthy, or something else was
-changed outside of Penstock. "restart due" means that the target, config or
-secret references changed after the last deployment. "supervisor outdated" means
-that the next deployment or restart replaces the supervisor of a local target.
-BEHIND compares an environment with the ones that it promotes from.`,
+changed outside of Penstock. It also marks possible drift, which is more recent,
+and an unknown state after a failed deployment.
+
+"restart due" means that the target, config or secret references changed after
+the last deployment. "supervisor outdated" means that the next deployment or
+restart replaces the supervisor of a local target. BEHIND compares an environment
+with the ones that it promotes from.`,
 		Example: `  penstock environments
   penstock environments -o json | jq '.environments[] | {name, url}'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -75,10 +78,14 @@ func (a *app) printEnvironments(list events.Environments) {
 // the last deployment.
 func formatInstanceHealth(e events.EnvironmentView) string {
 	switch {
+	case e.Uncertain == events.UncertainFailed:
+		return "! unknown after a failed deployment"
 	case e.Instances > 0 && e.Restarts > 1:
 		return fmt.Sprintf("%d/%d, crash looping (%d restarts)", e.Healthy, e.Instances, e.Restarts)
 	case e.Drift != "":
 		return "! " + e.Drift
+	case e.Uncertain != "" && e.Healthy == e.Instances:
+		return "! possible drift"
 	case e.Instances == 0:
 		return ""
 	}

@@ -68,8 +68,9 @@ func newCommitRow(e events.CommitEnvironment, run events.CommitRun) commitRow {
 	switch {
 	case e.Status == events.CommitPartlyLive:
 		row.Why = "It is live in " + render.And(e.Artifacts) + ". Other artifacts are from commits that are not known to include it."
-	case e.Status == events.CommitUnknown && e.Run != "":
-		row.Why = "The last deployment failed, and what runs here is unknown."
+	case e.Status == events.CommitUnknown && e.Uncertain != "":
+		note := describeUncertainty(e.Uncertain)
+		row.Badge, row.Why = note.badge, note.Why
 	case run.ID == "":
 	case e.Status == events.CommitWaiting || e.Status == events.CommitDeploying:
 		if run.Short != "" {

@@ -225,7 +225,7 @@ func (v *userRequest) callService(verb string, req any) (events.Answer, error) {
 	if a.Status == events.StatusApplied || a.Status == events.StatusAlready {
 		return a, nil
 	}
-	return a, &httpError{status: api.StatusOf(a), reason: cmp.Or(a.Reason, "the engine is busy; try again")}
+	return a, &httpError{status: api.StatusOf(a), reason: cmp.Or(hideServerPaths(a.Reason), "the engine is busy; try again")}
 }
 
 // httpError is a user-facing error with its HTTP status code.

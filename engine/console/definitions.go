@@ -139,7 +139,8 @@ type activeDefinitions struct {
 	*workflows.Catalog
 	version    string // see events.Definitions.Version
 	documents  []parse.Document
-	queryCache sync.Map // see cachedQuery
+	redacted   map[string]bool // the environments whose target, config and secrets the user cannot read
+	queryCache sync.Map        // see cachedQuery
 }
 
 // cachedQuery returns the result of load and caches it under key until the active
@@ -190,8 +191,9 @@ func (v *userRequest) loadDefinitions() *activeDefinitions {
 	if f != nil && (list.Version == req.Unless || list.Version == "" && reflect.DeepEqual(list.Definitions, f.List)) { // a service may report no version
 		return f
 	}
-	set, _ := parse.LookAt(v.fetchDocuments(list.Catalog)) // problems are shown on /definitions
-	f = &activeDefinitions{List: list.Definitions, Catalog: set.Catalog(), documents: set.Documents, version: list.Version}
+	documents, redacted := v.fetchDocuments(list.Catalog)
+	set, _ := parse.LookAt(documents) // problems are shown on /definitions
+	f = &activeDefinitions{List: list.Definitions, Catalog: set.Catalog(), documents: set.Documents, redacted: redacted, version: list.Version}
 	if v.pageErr != nil {
 		return f // do not cache an incomplete result
 	}
@@ -204,15 +206,19 @@ func (v *userRequest) loadDefinitions() *activeDefinitions {
 	return f
 }
 
-// fetchDocuments returns the source of every definition in a catalog.
-func (v *userRequest) fetchDocuments(catalog string) (docs []parse.Document) {
+// fetchDocuments returns the source of every definition in a catalog, and the names of
+// the environments whose source is redacted.
+func (v *userRequest) fetchDocuments(catalog string) (docs []parse.Document, redacted map[string]bool) {
+	redacted = map[string]bool{}
 	for after := 0; ; {
 		page := queryRequired[events.DefinitionPage](v, events.VerbTexts, events.ReadDefinitions{Catalog: catalog, After: after})
 		for _, d := range page.Documents {
-			docs = append(docs, toDocument(d))
+			if docs = append(docs, toDocument(d)); d.Redacted {
+				redacted[d.Name] = true
+			}
 		}
 		if page.Next <= after {
-			return docs
+			return docs, redacted
 		}
 		after = page.Next
 	}

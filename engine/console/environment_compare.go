@@ -7,6 +7,7 @@ import (
 
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
+	"github.com/penstock-cd/penstock/workflows"
 	"github.com/penstock-cd/penstock/workflows/compare"
 )
 
@@ -27,12 +28,14 @@ type comparisonBody struct {
 	Changes      []comparedCommits
 	Settings     []compare.Difference
 	SettingCount int
-	HasSettings  bool // the user can read both definitions
+	HasSettings  bool    // the user can read both definitions
+	Hidden       [2]bool // for each environment, the user cannot read its target, config and secrets
 }
 
 type comparedArtifact struct {
 	events.ArtifactComparison
-	Result badge
+	Result              badge
+	HereNote, ThereNote *uncertaintyNote
 }
 
 // comparedCommits lists the commits that only one of the environments has.
@@ -64,10 +67,13 @@ func comparisonPage(v *userRequest) page {
 	for _, a := range c.Artifacts {
 		result := relationBadge(a, c.With)
 		result.Word = render.Capitalize(result.Word)
-		b.Artifacts = append(b.Artifacts, comparedArtifact{a, result})
+		b.Artifacts = append(b.Artifacts, comparedArtifact{a, result, describeUncertainty(a.HereUncertain), describeUncertainty(a.ThereUncertain)})
 		b.addCommits(a, c.Changes)
 	}
 	if here, there := defs.Environments[b.Name], defs.Environments[b.With]; here != nil && there != nil {
+		if b.Hidden = [2]bool{defs.redacted[b.Name], defs.redacted[b.With]}; b.HasHidden() {
+			here, there = withoutConfiguration(*here), withoutConfiguration(*there)
+		}
 		all := compare.Environments(defs.Catalog, here, there)
 		b.HasSettings, b.SettingCount, b.Settings = true, len(all), all[:min(len(all), maxComparedSettings)]
 		for i, d := range b.Settings {
@@ -75,6 +81,14 @@ func comparisonPage(v *userRequest) page {
 		}
 	}
 	return p
+}
+
+// HasHidden reports whether the targets, config and secrets cannot be compared.
+func (b *comparisonBody) HasHidden() bool { return b.Hidden[0] || b.Hidden[1] }
+
+func withoutConfiguration(e workflows.Environment) *workflows.Environment {
+	e.Spec.Target, e.Spec.Config, e.Spec.Secrets = nil, nil, nil
+	return &e
 }
 
 // addCommits adds the commits between the two versions of an artifact, unless another

@@ -22,7 +22,8 @@ const (
 // pastDeployment is a row of an environment's history.
 type pastDeployment struct {
 	events.DeploymentView
-	Restorable bool // the user can roll back to it
+	Restorable bool   // the user can roll back to it
+	Uncertain  string // see events.EnvironmentView
 }
 
 var deploymentBadges = map[string]badge{
@@ -35,6 +36,9 @@ var deploymentBadges = map[string]badge{
 
 // Look returns the badge for the deployment's status.
 func (d pastDeployment) Look() badge {
+	if note := describeUncertainty(d.Uncertain); note != nil && d.Status == events.DeploymentLive {
+		return note.badge
+	}
 	return cmp.Or(deploymentBadges[d.Status], badge{"flag", d.Status, "still"})
 }
 
@@ -77,7 +81,7 @@ func (b *environmentBody) readHistory(v *userRequest, defs *activeDefinitions) {
 	all := queryRequired[events.History](v, events.VerbEnvHistory, events.ReadHistory{Environment: b.Name, Limit: limit + 1, All: true}).Deployments
 	offerable := map[string]bool{} // IDs of rollback candidates: one deployment for each version that is not live
 	if len(completed) > 0 {
-		b.Last, b.Reverted = &completed[0], isReverted(completed)
+		b.Last, b.Reverted = &completed[0], b.Uncertain != events.UncertainFailed && isReverted(completed)
 		b.Retry = b.mayRedeploy(v, defs, b.Last.Workflow)
 		seen := map[string]bool{}
 		for _, d := range completed {
@@ -88,7 +92,7 @@ func (b *environmentBody) readHistory(v *userRequest, defs *activeDefinitions) {
 	}
 	b.Older = len(all) > limit
 	for _, d := range all[:min(limit, len(all))] {
-		b.History = append(b.History, pastDeployment{d, offerable[d.ID] && b.mayRedeploy(v, defs, d.Workflow).May})
+		b.History = append(b.History, pastDeployment{d, offerable[d.ID] && b.mayRedeploy(v, defs, d.Workflow).May, b.Uncertain})
 	}
 }
 
@@ -97,6 +101,9 @@ func (b *environmentBody) readHistory(v *userRequest, defs *activeDefinitions) {
 func (b *environmentBody) mayRedeploy(v *userRequest, defs *activeDefinitions, workflow string) accessCheck {
 	if e := b.Definition; e != nil && e.Spec.Rollback != nil && e.Spec.Rollback.Disabled {
 		return accessCheck{Why: cmp.Or(e.Spec.Rollback.Reason, "This environment does not allow rollbacks or restarts.")}
+	}
+	if workflow == "" {
+		return accessCheck{Why: "You cannot read the run that deployed this version."}
 	}
 	return v.checkAccess(defs, workflows.ActRunRetry, workflow)
 }

@@ -135,7 +135,7 @@ func (e *environmentInfo) loadGaps(v *userRequest, order *pipelineOrder) {
 }
 
 func isUncounted(c events.ArtifactComparison) bool {
-	return c.Here != nil && c.There != nil && c.Relation != events.RelationSame && c.Commits == 0
+	return c.Here != nil && c.There != nil && c.Relation != events.RelationSame && c.Commits == 0 && c.HereUncertain+c.ThereUncertain == ""
 }
 
 // summarizeComparison returns one badge if all artifacts compare alike, and otherwise
@@ -172,6 +172,7 @@ func isIdentical(c events.ArtifactComparison) bool {
 func relationBadge(c events.ArtifactComparison, other string) badge {
 	b := badge{"warn", render.Relation(c, other), "people"}
 	switch {
+	case c.HereUncertain+c.ThereUncertain != "":
 	case isIdentical(c):
 		b.Icon, b.Class = "check", "good"
 	case c.Relation != events.RelationBehind && c.Relation != events.RelationAhead:

@@ -80,9 +80,9 @@ func environmentsPage(v *userRequest) page {
 // filter returns the environments that match the filters, in display order, and counts
 // the matches of each status filter.
 func (b *environmentsBody) filter(all []events.EnvironmentView, defs *activeDefinitions, order *pipelineOrder) (matching []environmentInfo) {
-	live := make(map[string][]events.ArtifactView, len(all))
-	for _, e := range all {
-		live[e.Name] = e.Live
+	byName := make(map[string]*events.EnvironmentView, len(all))
+	for i := range all {
+		byName[all[i].Name] = &all[i]
 	}
 	statuses := []struct {
 		name, label string
@@ -90,7 +90,10 @@ func (b *environmentsBody) filter(all []events.EnvironmentView, defs *activeDefi
 	}{
 		{"", "All", func(*events.EnvironmentView) bool { return true }},
 		{"behind", "Behind or different", func(e *events.EnvironmentView) bool {
-			return slices.ContainsFunc(order.upstream[e.Name], func(other string) bool { return !sameArtifacts(e.Live, live[other]) })
+			return e.Uncertain != "" || slices.ContainsFunc(order.upstream[e.Name], func(name string) bool {
+				other := cmp.Or(byName[name], &events.EnvironmentView{})
+				return other.Uncertain != "" || !sameArtifacts(e.Live, other.Live)
+			})
 		}},
 		{"canary", "Canary", func(e *events.EnvironmentView) bool { return e.Canary != nil }},
 		{"held", "Held", func(e *events.EnvironmentView) bool { return len(e.Holds) > 0 }},

@@ -61,10 +61,10 @@ func fakeWithShopEnvironment(overrides fakeService) fakeService {
 	f := fakeService{events.VerbEnvironments: events.Environments{Environments: []events.EnvironmentView{{Name: "shop", Artifact: "sha256:aa", Run: "r3", Open: true, Drift: "1 of 2 instances healthy", RestartDue: true,
 		Behind: []events.EnvironmentComparison{{With: "staging", Artifacts: []events.ArtifactComparison{{Here: &events.ArtifactView{}, There: &events.ArtifactView{}, Relation: events.RelationBehind, Commits: 3}}}}}}},
 		events.VerbEnvHistory: events.History{Deployments: []events.DeploymentView{
-			{ID: "d4", Artifact: "sha256:aaaa", Run: "r4", At: at.Add(4 * time.Hour), Title: "fourth", Kind: events.KindRollback, Status: events.DeploymentLive, Restores: "d1"},
-			{ID: "d3", Artifact: "sha256:cccc", Run: "r3", At: at.Add(3 * time.Hour), Title: "third", Status: events.DeploymentRolledBack, Marks: []events.MarkView{{Artifact: "sha256:cccc", By: "li", Reason: "loses orders"}}},
-			{ID: "d2", Artifact: "sha256:bbbb", Run: "r2", At: at.Add(time.Hour), EndedAt: new(at.Add(3 * time.Hour)), Title: "second", Status: events.DeploymentReplaced},
-			{ID: "d1", Artifact: "sha256:aaaa", Run: "r1", At: at, Title: "first", Status: events.DeploymentReplaced}}},
+			{ID: "d4", Artifact: "sha256:aaaa", Run: "r4", At: at.Add(4 * time.Hour), Workflow: "ship", Title: "fourth", Kind: events.KindRollback, Status: events.DeploymentLive, Restores: "d1"},
+			{ID: "d3", Artifact: "sha256:cccc", Run: "r3", At: at.Add(3 * time.Hour), Workflow: "ship", Title: "third", Status: events.DeploymentRolledBack, Marks: []events.MarkView{{Artifact: "sha256:cccc", By: "li", Reason: "loses orders"}}},
+			{ID: "d2", Artifact: "sha256:bbbb", Run: "r2", At: at.Add(time.Hour), EndedAt: new(at.Add(3 * time.Hour)), Workflow: "ship", Title: "second", Status: events.DeploymentReplaced},
+			{ID: "d1", Artifact: "sha256:aaaa", Run: "r1", At: at, Workflow: "ship", Title: "first", Status: events.DeploymentReplaced}}},
 		events.VerbAccess: events.Access{Allowed: new(true), Why: "people.yaml:3 gives it"}}
 	for verb, answer := range overrides {
 		f[verb] = answer

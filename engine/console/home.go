@@ -15,14 +15,14 @@ import (
 type homeBody struct {
 	First  *onboardingBody // set if the installation has no runs yet
 	Asks   []*pendingApproval
-	More   int              // number of pending approvals that are not in Asks
-	Query  string           // query string that lists the runs that were just approved
-	Mine   []events.RunView // the user's active runs
-	Going  []events.RunView // other users' active runs
-	Failed []events.RunView // runs that failed since yesterday
-	Last   *events.RunView  // the newest finished run
-	Closed []environmentInfo
-	Open   int // number of environments that accept deployments
+	More   int               // number of pending approvals that are not in Asks
+	Query  string            // query string that lists the runs that were just approved
+	Mine   []events.RunView  // the user's active runs
+	Going  []events.RunView  // other users' active runs
+	Failed []events.RunView  // runs that failed since yesterday
+	Last   *events.RunView   // the newest finished run
+	Closed []environmentInfo // environments that are closed, or may not be running their live version
+	Open   int               // number of environments that accept deployments
 
 	MoreMine   bool // the user has active runs that are not in Mine
 	MoreFailed bool // more runs failed since yesterday than fit in Failed
@@ -101,8 +101,12 @@ func homePage(v *userRequest) page {
 	if len(lists["done"]) > 0 {
 		b.Last = &lists["done"][0]
 	}
+	uncertain := 0
 	for _, e := range environments.Environments {
-		if e.Open {
+		if e.Uncertain != "" && !e.Undefined { // listed first
+			b.Closed = slices.Insert(b.Closed, uncertain, environmentInfo{EnvironmentView: e})
+			uncertain++
+		} else if e.Open {
 			b.Open++
 		} else if !e.Undefined {
 			b.Closed = append(b.Closed, environmentInfo{EnvironmentView: e})

@@ -37,7 +37,7 @@ var runActions = []runAction{
 // including those that the user is denied.
 func availableActions(r *events.RunView) (buttons []runAction) {
 	for _, b := range runActions {
-		b.Why = render.Sentence(r.Denied[b.action])
+		b.Why = render.Sentence(hideServerPaths(r.Denied[b.action]))
 		switch {
 		case b.Why == "" && !r.Allows(b.action):
 			continue

@@ -267,6 +267,9 @@ func newDeploymentRow(d events.PriorDeployment) deploymentRow {
 		row.Badge = badge{"x", "Failed later", "bad"}
 	case status == events.DeploymentInProgress:
 		row.Badge = badge{"work", "Deploying", "work"}
+	case status == events.DeploymentLive && d.Uncertain != "" && d.Healthy == d.Instances:
+		note := describeUncertainty(d.Uncertain)
+		row.Badge, row.Notes = note.badge, []string{note.Why}
 	case status == events.DeploymentLive && (d.Healthy < d.Instances || d.Drift != ""):
 		row.Badge = badge{"warn", "Unhealthy", "bad"}
 	case status == events.DeploymentLive:
@@ -277,11 +280,11 @@ func newDeploymentRow(d events.PriorDeployment) deploymentRow {
 	if start := d.Deployment.StartedAt; start != nil && d.Deployment.At.After(*start) {
 		row.Notes = append(row.Notes, "Deployed in "+render.Duration(d.Deployment.At.Sub(*start))+".")
 	}
-	if d.Instances > 0 {
+	if d.Instances > 0 && (d.Uncertain == "" || d.Healthy < d.Instances) {
 		row.Notes = append(row.Notes, strconv.Itoa(d.Healthy)+" of "+render.Count(d.Instances, "instance")+" healthy.")
 	}
 	if d.Drift != "" {
-		row.Notes = append(row.Notes, toSentence(d.Drift))
+		row.Notes = append(row.Notes, render.Sentence("Drift: "+d.Drift))
 	}
 	return row
 }

@@ -92,6 +92,10 @@ func Relation(c events.ArtifactComparison, other string) string {
 		distance = Count(c.Commits, "commit") + " "
 	}
 	switch {
+	case c.HereUncertain != "":
+		return "running version uncertain, not compared with " + other
+	case c.ThereUncertain != "":
+		return "not compared with " + other + ", whose running version is uncertain"
 	case c.Relation == events.RelationSame && c.Here != nil && c.There != nil && events.ArtifactDigest(c.Here.Artifact) != events.ArtifactDigest(c.There.Artifact):
 		return "same commit as " + other + ", different artifact"
 	case c.Relation == events.RelationSame:

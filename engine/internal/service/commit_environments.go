@@ -35,7 +35,7 @@ func (c *commitSearch) environmentStatuses(ctx context.Context, names []string) 
 		})
 		deployment := c.newestDeployment(h)
 		if deployment != nil || len(runs[name]) > 0 || slices.ContainsFunc(live, func(l record.LiveArtifact) bool { return l.Source.Commit != "" || c.includedIn(l.Artifact) }) {
-			status := c.statusIn(h, live, deployment, runs[name])
+			status := withUncertainty(c.statusIn(h, live, deployment, runs[name]), c.s.uncertainty(name), h)
 			status.Environment = c.s.displayName(name)
 			statuses = append(statuses, status)
 		}
@@ -98,10 +98,6 @@ func (c *commitSearch) newestDeployment(h *env.History) *record.DeploymentEntry 
 // that are or may be from its repository.
 func (c *commitSearch) statusIn(h *env.History, live []record.LiveArtifact, deployment *record.DeploymentEntry, runs []*run.State) events.CommitEnvironment {
 	status := c.liveStatus(live)
-	if n := len(h.Recent); n > 0 && h.Recent[n-1].Unknown { // a failed deployment may have changed what runs there
-		last := h.Recent[n-1]
-		return events.CommitEnvironment{Status: events.CommitUnknown, Run: last.Run, At: optionalTimeFromMillis(last.EndedAt)}
-	}
 	if status.Status != "" {
 		return status
 	}
@@ -115,6 +111,21 @@ func (c *commitSearch) statusIn(h *env.History, live []record.LiveArtifact, depl
 		}
 	}
 	return pending
+}
+
+// withUncertainty corrects a commit's status in an environment that may not be running
+// its live version.
+func withUncertainty(status events.CommitEnvironment, uncertain string, h *env.History) events.CommitEnvironment {
+	switch failed := findUnknownDeployment(h); {
+	case uncertain == "":
+		return status
+	case failed != nil && status.Status != events.CommitDeploying:
+		status = events.CommitEnvironment{Status: events.CommitUnknown, Run: failed.Run, At: optionalTimeFromMillis(failed.EndedAt)}
+	case status.Status != events.CommitDeploying && status.Status != events.CommitWaiting:
+		status = events.CommitEnvironment{Status: events.CommitUnknown}
+	}
+	status.Live, status.Uncertain = "", uncertain
+	return status
 }
 
 // liveStatus returns the status live or partlyLive. If no live artifact includes the

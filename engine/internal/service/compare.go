@@ -35,6 +35,7 @@ func (s *Service) compareEnvironments(ctx context.Context, who Principal, req ev
 			}
 		}
 	}
+	s.addUncertainty(&out, req.Environment, other)
 	if !req.Commits {
 		return &out, nil
 	}
@@ -183,7 +184,9 @@ func (s *Service) addVersionStatus(v *events.EnvironmentView, name string) {
 	v.RestartDue = h.RestartDue(run.TargetFingerprint(spec))
 	if p := spec.Spec.Promotes(); p != nil {
 		for _, from := range p.Environments {
-			v.Behind = append(v.Behind, s.compareVersions(name, cat.Known(from)))
+			c := s.compareVersions(name, cat.Known(from))
+			s.addUncertainty(&c, name, cat.Known(from))
+			v.Behind = append(v.Behind, c)
 		}
 	}
 }

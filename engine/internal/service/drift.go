@@ -27,14 +27,31 @@ func updateUnchangedSince(since map[string]time.Time, before, now []events.Targe
 	return same
 }
 
-// unchangedFor returns how long a worker's report on an environment has not changed.
-func (l *workerRegistry) unchangedFor(worker, environment string) time.Duration {
+// targetReport is what a worker reports about an environment.
+type targetReport struct {
+	events.TargetInfo
+	worker         string
+	unchangedSince time.Time
+}
+
+// reportsOn returns the reports of the live workers on an environment, sorted by worker.
+func (l *workerRegistry) reportsOn(environment string) (reports []targetReport) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if since, known := l.unchangedSince[worker][environment]; known {
-		return time.Since(since)
+	for worker, byEnvironment := range l.unchangedSince {
+		since, reported := byEnvironment[environment]
+		if !reported || time.Since(l.lastSeen[worker]) > workerTimeout {
+			continue
+		}
+		targets := l.byName[worker].Targets
+		for i := range targets {
+			if targets[i].Environment == environment {
+				reports = append(reports, targetReport{targets[i], worker, since})
+			}
+		}
 	}
-	return 0
+	slices.SortStableFunc(reports, func(a, b targetReport) int { return strings.Compare(a.worker, b.worker) })
+	return reports
 }
 
 // findDeployedTarget returns a worker's report that matches an environment's
@@ -69,30 +86,31 @@ func artifactDigest(artifact string) string { return artifact[strings.LastIndexB
 // describeDrift describes how the application running in an environment differs from
 // the recorded deployment. It returns "" if no worker reports on the environment, if
 // a run is changing the environment, or if any worker sees the expected state.
-func (l *workerRegistry) describeDrift(environment string, v *events.EnvironmentView) (description string) {
+func (l *workerRegistry) describeDrift(environment string, v *events.EnvironmentView) string {
+	return l.describeDifference(environment, v, driftGracePeriod)
+}
+
+// describeDifference is like describeDrift, for a difference that has lasted at least
+// the given time.
+func (l *workerRegistry) describeDifference(environment string, v *events.EnvironmentView, lasted time.Duration) (description string) {
 	if v.Holder != "" || v.At == nil || time.Since(*v.At) < driftGracePeriod {
 		return ""
 	}
-	for _, w := range l.liveWorkers() {
-		for _, t := range w.Targets {
-			if t.Environment != environment {
-				continue
-			}
-			switch {
-			case l.unchangedFor(w.Worker, environment) < driftGracePeriod, t.Artifact == "" && !matchesDeployment(&t, v):
-				return ""
-			case t.Instances == 0:
-				description = "nothing is running"
-			case !matchesDeployment(&t, v):
-				difference, _ := compareNamedArtifacts(&t, v)
-				description = cmp.Or(difference, events.ShortArtifact(t.Artifact)+" is running instead")
-			case t.Healthy < t.Instances:
-				description = fmt.Sprintf("%d of %d instances healthy", t.Healthy, t.Instances)
-			case t.Changed != "":
-				description = t.Changed
-			default:
-				return ""
-			}
+	for _, r := range l.reportsOn(environment) {
+		switch t := r.TargetInfo; {
+		case time.Since(r.unchangedSince) < lasted, t.Artifact == "" && !matchesDeployment(&t, v):
+			return ""
+		case t.Instances == 0:
+			description = "nothing is running"
+		case !matchesDeployment(&t, v):
+			difference, _ := compareNamedArtifacts(&t, v)
+			description = cmp.Or(difference, events.ShortArtifact(t.Artifact)+" is running instead")
+		case t.Healthy < t.Instances:
+			description = fmt.Sprintf("%d of %d instances healthy", t.Healthy, t.Instances)
+		case t.Changed != "":
+			description = t.Changed
+		default:
+			return ""
 		}
 	}
 	return description

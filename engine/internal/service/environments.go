@@ -74,7 +74,8 @@ func (s *Service) selectEnvironments(req events.ListEnvironments) (names []strin
 }
 
 // summarizeEnvironment returns the brief view of an environment: its labels, lock,
-// holds and canary, whether it is open, and its live artifacts without their sources.
+// holds and canary, whether it is open, its live artifacts without their sources, and
+// whether those are uncertain.
 func (s *Service) summarizeEnvironment(name string) events.EnvironmentView {
 	e, def := s.o.Index.Environment(name), s.o.Definitions.Current().Environments[name]
 	full, door, history := s.environmentView(name, e), s.admissionStatus(name, e), e.Versions(def)
@@ -88,6 +89,8 @@ func (s *Service) summarizeEnvironment(name string) events.EnvironmentView {
 	for _, l := range history.Live {
 		v.Live = append(v.Live, events.ArtifactView{Name: l.Name, Artifact: l.Ref})
 	}
+	full.Live = v.Live
+	v.Uncertain = s.workers.uncertainty(name, &full, history)
 	return v
 }
 
@@ -117,7 +120,7 @@ func (s *Service) describeEnvironment(name string) events.EnvironmentView {
 		v.Instances, v.Healthy, v.Restarts = t.Instances, t.Healthy, t.Restarts
 		v.SupervisorOutdated = t.SupervisorOutdated
 	}
-	v.Drift = s.workers.describeDrift(name, &v)
+	v.Drift, v.Uncertain = s.workers.describeDrift(name, &v), s.workers.uncertainty(name, &v, history)
 	return v
 }
 

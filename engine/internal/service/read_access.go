@@ -48,6 +48,7 @@ func filterReadableDocuments(r *workflows.Reader, docs []events.DefinitionText) 
 			if kind != workflows.KindEnvironment || !redactConfiguration(&d) {
 				continue
 			}
+			d.Redacted = true
 		}
 		out = append(out, d)
 	}

@@ -175,10 +175,11 @@ func (s *Service) priorDeployments(all []artifactDeployment, set *evidenceSet, t
 		if d.Status == events.DeploymentLive {
 			now := s.environmentView(d.environment, e)
 			now.Artifact, now.Run = d.Artifacts[0].Ref, d.Run // the run may still hold the lock
-			if t := s.workers.findDeployedTarget(d.environment, &now); t != nil {
+			current := s.describeEnvironment(d.environment)
+			v.Drift, v.Uncertain = current.Drift, current.Uncertain
+			if t := s.workers.findDeployedTarget(d.environment, &now); t != nil && !t.Unobserved && v.Uncertain != events.UncertainFailed {
 				v.Instances, v.Healthy = t.Instances, t.Healthy
 			}
-			v.Drift = s.describeEnvironment(d.environment).Drift
 		}
 		views = append(views, v)
 	}
