@@ -21,7 +21,7 @@ var benchmarkedPages = []struct{ name, path, want string }{
 
 	{"environments", "/environments", "service0"},
 	{"environments-behind", "/environments?show=behind&page=2", "Behind or different"},
-	{"compare", "/environments/service0-production/compare", "Live versions"},
+	{"compare", "/environments/service0-production/compare", "Deployed versions"},
 	{"holds", "/holds", "500 environments selected"},
 	{"environment", "/environments/service0-production", "Deployment history"},
 	{"rollback", "/environments/service0-production/rollback", "Roll back"},

@@ -30,6 +30,7 @@ type holdsBody struct {
 	Pattern, Labels string   // the selection, as typed
 	Problem         string   // why the selection is invalid
 	Selected        []string // names of the selected environments
+	Refused         []string // names of the selected environments that the user may not hold
 	Omitted         []string // names of the production environments that are not selected
 	Stages          []string
 
@@ -44,6 +45,7 @@ type holdsBody struct {
 type activeHold struct {
 	events.HoldView
 	Environments []string
+	Releasable   int // number of those in which the user may release it
 }
 
 // IsGroup reports whether the hold was placed on a selection of environments.
@@ -55,6 +57,31 @@ func (h *activeHold) Names() string { return render.And(render.Limit(h.Environme
 // Preview lists the selected environments.
 func (b *holdsBody) Preview() string { return render.And(render.Limit(b.Selected, maxPreviewedNames)) }
 
+// Holdable returns the number of selected environments that the user may hold.
+func (b *holdsBody) Holdable() int { return len(b.Selected) - len(b.Refused) }
+
+// RefusedNames lists the first few selected environments that the user may not hold.
+func (b *holdsBody) RefusedNames() string {
+	return render.And(render.Limit(b.Refused, maxNamesPerHold))
+}
+
+// checkPermissions finds where the user may not place or release holds. The answers are
+// cached with the definitions. If one is missing, the service decides on submission.
+func (b *holdsBody) checkPermissions(v *userRequest, defs *activeDefinitions) {
+	everywhere := v.checkAccess(defs, workflows.ActEnvHold, "*").May
+	isRefused := func(name string) bool {
+		return !everywhere && v.checkAccess(defs, workflows.ActEnvHold, name) == accessCheck{}
+	}
+	for _, name := range b.Selected {
+		if isRefused(name) {
+			b.Refused = append(b.Refused, name)
+		}
+	}
+	for _, h := range b.Holds {
+		h.Releasable = len(slices.DeleteFunc(slices.Clone(h.Environments), isRefused))
+	}
+}
+
 // OmittedNames lists the first few production environments that are not selected.
 func (b *holdsBody) OmittedNames() string {
 	return render.And(render.Limit(b.Omitted, maxNamesPerHold))
@@ -62,7 +89,8 @@ func (b *holdsBody) OmittedNames() string {
 
 func holdsPage(v *userRequest) page {
 	all := queryRequired[events.Environments](v, events.VerbEnvironments, events.ListEnvironments{Brief: true}).Environments
-	b := &holdsBody{Pattern: strings.TrimSpace(v.FormValue("pattern")), Labels: strings.TrimSpace(v.FormValue("labels")), Stages: v.loadDefinitions().loadPipelineOrder().stages}
+	defs := v.loadDefinitions()
+	b := &holdsBody{Pattern: strings.TrimSpace(v.FormValue("pattern")), Labels: strings.TrimSpace(v.FormValue("labels")), Stages: defs.loadPipelineOrder().stages}
 	if !v.Form.Has("pattern") && !v.Form.Has("labels") {
 		b.selectProduction(all)
 	}
@@ -78,6 +106,7 @@ func holdsPage(v *userRequest) page {
 		listed = min(listed, firstSingle+maxListedSingles)
 	}
 	b.Holds, b.HoldCount = holds[:listed], len(holds)
+	b.checkPermissions(v, defs)
 	for _, e := range all {
 		b.HeldCount += min(len(e.Holds), 1)
 	}

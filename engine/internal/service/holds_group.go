@@ -134,7 +134,7 @@ func chooseGroupHold(holds []events.HoldView, requested, user string) (string, e
 	case requested != "":
 		return "", requestErrorf(events.CodeConflict, "none of these environments has the hold %q; their holds are %s", requested, active)
 	}
-	return "", requestErrorf(events.CodeConflict, "nothing was released, because %s has %s on these environments; choose one by its ID from %s", user, render.Count(len(candidates), "group hold"), active)
+	return "", requestErrorf(events.CodeConflict, "nothing was released, because %s has %s on these environments; choose a hold by its ID. The active holds of all users are %s", user, render.Count(len(candidates), "group hold"), active)
 }
 
 // sendGroupCommand places or releases the hold in one environment.
