@@ -58,7 +58,9 @@ func runPage(v *userRequest) page {
 	}
 	b.Approval = newApprovalPanel(v, &b)
 	b.Results = loadResults(v, b.Run.ID, b.Approval != nil && b.Approval.Open)
-	if b.Say = newStatusBanner(&b); b.Approval == nil {
+	b.Say = newStatusBanner(&b)
+	b.Say.addRollbacks(v, &b)
+	if b.Approval == nil {
 		b.Results.focusOn(b.Top())
 	}
 	if b.Approval == nil && b.Shown.State != "" && !strings.Contains(v.Header.Get("Accept"), "text/event-stream") { // live updates skip the log, because the browser polls for it separately

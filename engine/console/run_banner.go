@@ -19,6 +19,7 @@ type statusBanner struct {
 	Strong     string
 	More       []string
 	Expires    *time.Time // when the approval request expires
+	Rollbacks  []laterRollback
 }
 
 func newStatusBanner(b *runBody) statusBanner {

@@ -33,10 +33,12 @@ func (p *resultsPanel) Facts() []approvalFact {
 
 func (p *resultsPanel) commitFacts() (facts []approvalFact) {
 	var largest commitRange
-	var older []string
+	var older, unknown []string
 	for _, r := range p.Ranges {
 		if r.Back {
 			older = append(older, r.Environments...)
+		} else if r.Count() == 0 && r.Deployed != "" && r.Deployed != r.Commit {
+			unknown = append(unknown, shortID(r.Deployed)+" in "+r.Where())
 		} else if r.Count() > largest.Count() {
 			largest = r
 		}
@@ -49,10 +51,13 @@ func (p *resultsPanel) commitFacts() (facts []approvalFact) {
 	}
 	if len(authors) > 0 {
 		text := render.Count(largest.Count(), "commit") + " by " + render.And(render.Limit(authors, 4))
-		if largest.Total == 0 && !largest.Complete {
+		if largest.Total == 0 && !largest.Complete || len(unknown) > 0 {
 			text = "at least " + text
 		}
 		facts = append(facts, approvalFact{Icon: "commit", Text: text})
+	}
+	if len(unknown) > 0 {
+		facts = append(facts, warningFact("unknown commits since the live version, "+render.And(render.Limit(unknown, 3))))
 	}
 	if len(older) > 0 {
 		facts = append(facts, warningFact("rolls back "+render.And(render.Limit(older, 3))+" to an earlier commit"))

@@ -119,31 +119,33 @@ func (d *deploymentSearch) matches(log *deploymentLog, entry record.DeploymentEn
 	}
 	c := entry.Change
 	if c == nil {
-		view, err := log.deploymentView(entry, d.reads)
+		view, err := log.viewWithoutApprovers(entry, d.reads)
 		if err != nil || view.Glass != nil && d.isPerson(view.Glass.By) {
 			return true, err
 		}
-		c = &record.DeployedChange{StartedBy: view.StartedBy, Authors: view.Authors, ApprovedBy: view.ApprovedBy}
+		c = &record.DeployedChange{StartedBy: view.StartedBy, Authors: view.Authors}
 	}
-	approvedBy, err := d.withParentApprovers(log, entry, c.ApprovedBy)
-	return d.isPerson(c.StartedBy) || slices.ContainsFunc(c.Authors, d.isPerson) || slices.ContainsFunc(approvedBy, d.isPerson), err
+	if d.isPerson(c.StartedBy) || slices.ContainsFunc(c.Authors, d.isPerson) {
+		return true, nil
+	}
+	approvedBy, err := log.approversOf(entry, entry.Run)
+	if err == nil {
+		approvedBy, err = d.withParentApprovers(log, entry, approvedBy)
+	}
+	return slices.ContainsFunc(approvedBy, d.isPerson), err
 }
 
 // withParentApprovers adds the users who approved the runs that started a deployment's
 // run, as the report does.
 func (d *deploymentSearch) withParentApprovers(log *deploymentLog, entry record.DeploymentEntry, users []string) ([]string, error) {
 	for id := d.parents[entry.Run]; id != ""; id = d.parents[id] {
-		st, err := log.runState(id)
-		if err != nil || st == nil {
-			return users, err
-		}
-		given, err := log.s.approvalsAt(log.ctx, st, entry.StartedAt)
+		inherited, err := log.approversOf(entry, id)
 		if err != nil {
 			return nil, err
 		}
-		for _, user := range approvers(given, entry.StartedAt) {
+		for _, user := range inherited {
 			if !slices.Contains(users, user) {
-				users = append(slices.Clip(users), user) // users may belong to the environment's state
+				users = append(slices.Clip(users), user) // users may be cached
 			}
 		}
 	}

@@ -3,8 +3,10 @@ package service
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 
+	"github.com/penstock-cd/penstock/engine/env"
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
@@ -63,6 +65,11 @@ func (s *Service) changeForEnvironment(ctx context.Context, d run.Definitions, s
 		return v, err
 	}
 	known := h != nil && s.fillCommitsSince(&v, h, v.Deployed)
+	if !known && h != nil && v.Deployed != "" {
+		if known, err = s.fillCommitsAcrossBuilds(ctx, &v, h, environment); err != nil {
+			return v, err
+		}
+	}
 	if known && v.Total+len(v.Commits) > 0 {
 		if ran, reported := h.Since[v.Deployed]; reported && !slices.Contains(ran.Bases, v.Deployed) {
 			v.Note = shortCommit(v.Deployed) + " is on another branch, so its unmerged changes will be removed"
@@ -103,6 +110,44 @@ func (s *Service) fillCommitsSince(v *events.ChangeView, h *events.CommitHistory
 		v.Note = "only the newest commits are known"
 	}
 	return true
+}
+
+// fillCommitsAcrossBuilds fills v from two builds: h, which goes back to a commit that
+// was live in the environment, and the build of that commit, which goes back to the one
+// that is live now. This is the case after a rollback.
+func (s *Service) fillCommitsAcrossBuilds(ctx context.Context, v *events.ChangeView, h *events.CommitHistory, environment string) (bool, error) {
+	versions := s.o.Index.Environment(environment).Versions(nil)
+	for _, middle := range slices.Sorted(maps.Keys(h.Since)) {
+		if !slices.Contains(h.Since[middle].Bases, middle) {
+			continue
+		}
+		earlier, err := s.findCommitHistory(ctx, middle, runsThatDeployed(versions, middle))
+		if err != nil {
+			return false, err
+		}
+		var newer, older events.ChangeView
+		if earlier == nil || !slices.Contains(earlier.Since[v.Deployed].Bases, v.Deployed) ||
+			!s.fillCommitsSince(&newer, h, middle) || !s.fillCommitsSince(&older, earlier, v.Deployed) {
+			continue
+		}
+		v.Commits, v.Total, v.Complete, v.Note = newer.Commits, newer.Total+older.Total, newer.Complete && older.Complete, cmp.Or(newer.Note, older.Note)
+		if newer.Complete {
+			v.Commits = append(v.Commits, older.Commits...)
+		}
+		return true, nil
+	}
+	return false, nil
+}
+
+// runsThatDeployed returns the runs that recently deployed a commit, other than by a
+// rollback or restart.
+func runsThatDeployed(h *env.History, commit string) (runs []string) {
+	for _, d := range h.Recent {
+		if d.Kind == events.KindDeploy && len(runs) < maxBuilderRuns && slices.ContainsFunc(d.Artifacts, func(a record.Artifact) bool { return a.Source.Commit == commit }) {
+			runs = append(runs, d.Run)
+		}
+	}
+	return runs
 }
 
 // maxBuilderRuns is how many child runs are searched for a build.
@@ -149,15 +194,21 @@ func (s *Service) findArtifactSource(artifact string) (source record.Source, run
 }
 
 // deployedSource returns the commit of a repository that is live in an environment,
-// or was live before st deployed, and the runs that may have built it.
+// or was live before st deployed its current version, and the runs that may have built it.
 func (s *Service) deployedSource(st *run.State, environment, repository string) (source record.Source, builders []string) {
 	e := s.o.Index.Environment(environment)
-	if e == nil || e.Deployed == nil {
+	if e == nil {
 		return source, nil
 	}
-	at := e.Deployed
-	if i := slices.IndexFunc(st.Effects, func(f *run.Effect) bool { return f.Deploys && f.Env == environment }); i >= 0 {
-		at = st.Effects[i].Before
+	at, versions := e.Deployed, e.Versions(nil)
+	if f := s.settledDeployment(st, environment); f != nil {
+		at = f.Before
+	} else {
+		for _, l := range slices.Backward(versions.Live) {
+			if l.Source.Commit != "" && run.SameRepository(l.Source.Repository, repository) {
+				return l.Source, append(runsThatDeployed(versions, l.Source.Commit), l.Run)
+			}
+		}
 	}
 	if at == nil || at.Artifact == "" {
 		return source, nil

@@ -124,6 +124,15 @@ func (s *Service) listDeployments(ctx context.Context, who Principal, req events
 // deploymentView returns a deployment with the details of its run that the caller
 // may read.
 func (l *deploymentLog) deploymentView(d record.DeploymentEntry, reads func(workflow string) bool) (events.DeploymentView, error) {
+	v, err := l.viewWithoutApprovers(d, reads)
+	if err == nil && v.Workflow != "" {
+		v.ApprovedBy, err = l.approversOf(d, d.Run)
+	}
+	return v, err
+}
+
+// viewWithoutApprovers is the part of deploymentView that rarely needs to load the run.
+func (l *deploymentLog) viewWithoutApprovers(d record.DeploymentEntry, reads func(workflow string) bool) (events.DeploymentView, error) {
 	at := cmp.Or(d.LiveAt, d.StartedAt, d.EndedAt)
 	v := events.DeploymentView{ID: d.ID, Kind: d.Kind, Status: d.Status, Run: d.Run, URL: d.URL, StartedAt: optionalTimeFromMillis(d.StartedAt), EndedAt: optionalTimeFromMillis(d.EndedAt),
 		EndedBy: d.EndedBy, Served: d.ServedAt > 0}
@@ -147,7 +156,7 @@ func (l *deploymentLog) deploymentView(d record.DeploymentEntry, reads func(work
 	state, _, _ := strings.Cut(d.Path, ".")
 	if c := d.Change; c != nil {
 		if reads(d.Workflow) {
-			v.Workflow, v.State, v.Title, v.StartedBy, v.Authors, v.ApprovedBy = d.Workflow, state, c.Title, c.StartedBy, c.Authors, c.ApprovedBy
+			v.Workflow, v.State, v.Title, v.StartedBy, v.Authors = d.Workflow, state, c.Title, c.StartedBy, c.Authors
 		}
 		return v, nil
 	}
@@ -155,8 +164,7 @@ func (l *deploymentLog) deploymentView(d record.DeploymentEntry, reads func(work
 	if err != nil || st == nil || !reads(st.Workflow) {
 		return v, err
 	}
-	given, err := l.s.approvalsAt(l.ctx, st, at)
-	v.Workflow, v.Title, v.StartedBy, v.Authors, v.ApprovedBy = st.Workflow, st.Title, st.RequestedBy, st.NamedAuthors(), approvers(given, at)
+	v.Workflow, v.Title, v.StartedBy, v.Authors = st.Workflow, st.Title, st.RequestedBy, st.NamedAuthors()
 	if st.Visits[state] > 0 {
 		v.State = state
 	}
@@ -182,24 +190,16 @@ func (l *deploymentLog) deployedView(reads func(workflow string) bool) *events.D
 			break
 		}
 	}
-	view, _ := l.deploymentView(entry, reads) // ignore the error: the view is useful even without the run's details
+	describe := l.deploymentView
+	if c := entry.Change; c != nil && len(c.ApprovedBy) == 0 { // avoid loading a run for every environment in a list
+		describe = l.viewWithoutApprovers
+	}
+	view, _ := describe(entry, reads) // ignore the error: the view is useful even without the run's details
 	return &view
 }
 
 func artifactView(a record.Artifact) events.ArtifactView {
 	return events.ArtifactView{Name: a.Name, Artifact: a.Ref, Repository: a.Source.Repository, Commit: cmp.Or(a.Source.Commit, a.LabelCommit), Branch: a.Source.Branch}
-}
-
-// approvers returns the users who had approved a run at or before the given time.
-func approvers(given []*run.Approval, at int64) (users []string) {
-	for _, a := range given {
-		for _, d := range a.Said {
-			if d.Decision == events.Approve && d.At <= at && !(d.Kept && d.Lapsed != "") && !slices.Contains(users, d.User) {
-				users = append(users, d.User)
-			}
-		}
-	}
-	return users
 }
 
 // loadRunState returns the latest state of a run, or nil if the store no longer has

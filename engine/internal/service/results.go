@@ -24,7 +24,7 @@ func (s *Service) getRunResults(ctx context.Context, who Principal, req events.G
 	if err != nil {
 		return nil, err
 	}
-	targets, reads := targetEnvironments(d, st), s.runReadFilter(who)
+	targets, reads := s.targetEnvironments(d, st), s.runReadFilter(who)
 	set := s.newEvidenceSet(ctx, reads, s.runArtifacts(d, st, own, targets))
 	deployments := sync.OnceValue(func() []artifactDeployment { return s.findDeployments(set.digests) })
 	if r := st.Redeploy; r != nil { // the run has only a shortened copy of the original's results
@@ -43,7 +43,11 @@ func (s *Service) getRunResults(ctx context.Context, who Principal, req events.G
 	if err = cmp.Or(set.err, err); err != nil {
 		return nil, err
 	}
-	out := &events.RunResults{Run: st.ID, Warnings: evidenceWarnings(st, set, baselines), Deployments: s.priorDeployments(deployments(), set, targets)}
+	warnings, err := s.liveVersionWarnings(ctx, reads, d, st, targets)
+	if err != nil {
+		return nil, err
+	}
+	out := &events.RunResults{Run: st.ID, Warnings: limitWarnings(append(warnings, evidenceWarnings(st, set, baselines)...)), Deployments: s.priorDeployments(deployments(), set, targets)}
 	for _, name := range targets {
 		out.Environments = append(out.Environments, s.displayName(name))
 	}
@@ -62,14 +66,14 @@ func (s *Service) getRunResults(ctx context.Context, who Principal, req events.G
 
 // targetEnvironments returns the environments that the open approval is for, or else
 // those that the run has yet to deploy to.
-func targetEnvironments(d run.Definitions, st *run.State) (names []string) {
+func (s *Service) targetEnvironments(d run.Definitions, st *run.State) (names []string) {
 	switch {
 	case st.Open != nil && len(st.Open.About()) > 0:
 		names = slices.Clone(st.Open.About())
 	case st.Done() && st.Outcome == events.Succeeded:
 	default:
 		names = slices.DeleteFunc(slices.Clone(run.Enters(d.Workflow, d.Now)), func(name string) bool {
-			return slices.ContainsFunc(st.Effects, func(f *run.Effect) bool { return f.Deploys && f.Env == name })
+			return s.settledDeployment(st, name) != nil
 		})
 	}
 	return slices.DeleteFunc(names, func(name string) bool {
@@ -123,6 +127,7 @@ func evidenceWarnings(st *run.State, set *evidenceSet, baselines []*evidenceSet)
 		coverage[name] = t.scan.coverage
 	}
 	warnings = append(warnings, render.UncheckedScans(coverage)...)
+	warnings = append(warnings, reportToolWarnings(set.scans(), baselines)...)
 	for _, t := range set.tasks {
 		if t.outdated {
 			warnings = append(warnings, fmt.Sprintf("The result of %s is from before the last build", t.path))
@@ -138,6 +143,10 @@ func evidenceWarnings(st *run.State, set *evidenceSet, baselines []*evidenceSet)
 			}
 		}
 	}
+	return warnings
+}
+
+func limitWarnings(warnings []string) []string {
 	if more := len(warnings) - maxEvidenceWarnings; more > 0 {
 		warnings = append(warnings[:maxEvidenceWarnings], "And "+render.Count(more, "more warning"))
 	}
@@ -166,6 +175,12 @@ func (s *Service) priorDeployments(all []artifactDeployment, set *evidenceSet, t
 		listed[[2]string{d.environment, d.ID}] = len(views)
 		v := events.PriorDeployment{Environment: s.displayName(d.environment), Revoked: revoked, Deployment: events.DeploymentView{ID: d.ID, Kind: d.Kind, Status: d.Status,
 			Run: d.Run, Artifact: d.digest, URL: d.URL, StartedAt: optionalTimeFromMillis(d.StartedAt), EndedAt: optionalTimeFromMillis(d.EndedAt)}}
+		v.Deployment.EndedBy = d.EndedBy
+		for _, r := range e.Versions(nil).RolledBack {
+			if v.Deployment.Status == "" && r.Digest == d.digest && !r.SettingsOnly { // the deployment is no longer among the recent ones
+				v.Deployment.Status, v.Deployment.EndedBy, v.Deployment.EndedAt = events.DeploymentRolledBack, r.By, optionalTimeFromMillis(r.At)
+			}
+		}
 		if at := optionalTimeFromMillis(d.time()); at != nil {
 			v.Deployment.At = *at
 		}

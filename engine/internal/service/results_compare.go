@@ -3,12 +3,14 @@ package service
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/engine/run"
 	"github.com/penstock-cd/penstock/events"
+	"github.com/penstock-cd/penstock/events/render"
 )
 
 // findingKey identifies a finding across scans. A finding whose severity has changed
@@ -145,7 +147,7 @@ func comparisonGap(scan, live *scanEvidence, denied bool) string {
 		return events.ScanUnreadable
 	case live == nil:
 		return events.ScanNoBaseline
-	case !slices.Equal(scan.Tools, live.Tools):
+	case !slices.Equal(scan.Tools, live.Tools), len(missingReportTools(scan, live)) > 0 && len(missingReportTools(live, scan)) > 0:
 		return events.ScanOtherScanner
 	case live.incomplete:
 		return events.ScanBaselineUnchecked
@@ -153,4 +155,41 @@ func comparisonGap(scan, live *scanEvidence, denied bool) string {
 		return events.ScanBaselineTruncated
 	}
 	return ""
+}
+
+// sarifTool is the name under which a scan lists a SARIF report from any other tool.
+const sarifTool = "sarif"
+
+// missingReportTools returns the tools behind the SARIF report of other that have no
+// finding in scan. Only findings name those tools, so each one either found nothing or
+// did not run.
+func missingReportTools(scan, other *scanEvidence) (tools []string) {
+	if !slices.Contains(other.Tools, sarifTool) {
+		return nil
+	}
+	for _, f := range other.Findings {
+		fromReport := f.Tool == sarifTool || f.Tool != "" && !slices.Contains(other.Tools, f.Tool)
+		if fromReport && !slices.Contains(tools, f.Tool) && !slices.ContainsFunc(scan.Findings, func(g events.Finding) bool { return g.Tool == f.Tool }) {
+			tools = append(tools, f.Tool)
+		}
+	}
+	return tools
+}
+
+// reportToolWarnings describes the scans whose SARIF report may come from another tool
+// than that of a live version.
+func reportToolWarnings(scans []taskEvidence, baselines []*evidenceSet) (warnings []string) {
+	for _, t := range scans {
+		for _, set := range baselines {
+			live := set.counterpart(t, len(scans))
+			if live == nil || comparisonGap(t.scan, live, false) == events.ScanOtherScanner {
+				continue
+			}
+			if tools := missingReportTools(t.scan, live); len(tools) > 0 {
+				warnings = append(warnings, fmt.Sprintf("All findings from %s are gone in %s, so its SARIF report may come from a different tool", render.And(render.Limit(tools, 3)), t.path))
+				break
+			}
+		}
+	}
+	return warnings
 }

@@ -219,7 +219,7 @@ func TestRunResults_RetryOfLiveRunIsNoBaseline(t *testing.T) {
 	f.ship(live, "v1")
 	f.asAdmin(events.VerbRetry, events.RetryRun{ID: "again", Run: live, From: "make"}, nil)
 	f.verify(live, "v2", scanOutputs("B"))
-	f.assertFindings("marta", live, "B unknown, noBaseline")
+	f.assertFindings("marta", live, "B unknown, noBaseline, place has changed since this run started, and is now on c")
 }
 
 func TestRunResults_PromotionFindsScanOfAnotherRun(t *testing.T) {
@@ -249,4 +249,21 @@ func TestRunResults_PromotionFindsScanOfAnotherRun(t *testing.T) {
 			t.Errorf("%s reads the report: %+v", user, a)
 		}
 	}
+}
+
+func TestRunResults_ComparesToolsBehindSARIF(t *testing.T) {
+	t.Parallel()
+	f := newResultsFixture(t)
+	report := func(tool string, rules ...string) map[string]any {
+		o := scanOutputs(rules...)
+		o["tools"] = []any{"sarif"}
+		for _, finding := range o["findings"].([]any) {
+			finding.(map[string]any)["tool"] = tool
+		}
+		return o
+	}
+	f.ship(f.release("v1", report("ESLint", "A", "B")), "v1")
+	f.assertFindings("marta", f.release("fixed one", report("ESLint", "A")), "A live")
+	f.assertFindings("marta", f.release("other tool", report("CodeScanner", "A")), "A unknown, otherScanner")
+	f.assertFindings("marta", f.release("empty", report("CodeScanner")), "All findings from ESLint are gone in verify.scan, so its SARIF report may come from a different tool")
 }

@@ -117,10 +117,11 @@ type Service struct {
 	backtestRollbacks     cache[backtestPageKey, map[string][]events.BacktestRollback]
 	reportOpenRuns        openRunCache
 	measuresCache         *measuresCache
-	searchTermCache       cache[string, searchTerms]                // keyed by run ID
-	waitingRunCache       cache[string, waitingRun]                 // keyed by run ID
-	workflowByArtifact    sync.Map                                  // artifact digest → a workflow with a run that refers to it
-	deployedDigestCache   cache[string, deployedDigests]            // keyed by environment
+	searchTermCache       cache[string, searchTerms]     // keyed by run ID
+	waitingRunCache       cache[string, waitingRun]      // keyed by run ID
+	workflowByArtifact    sync.Map                       // artifact digest → a workflow with a run that refers to it
+	deployedDigestCache   cache[string, deployedDigests] // keyed by environment
+	approversCache        cache[approversKey, []string]
 	evidenceCache         cache[string, *runEvidence]               // keyed by run ID
 	commitHistoryCache    cache[[2]string, *events.CommitHistory]   // keyed by run ID and commit
 	noHistoryCache        cache[[2]string, int64]                   // same keys; how many records the run had when no history was found
