@@ -44,7 +44,7 @@ func wentBackBefore(st *run.State, f *run.Effect) bool {
 }
 
 // liveVersionWarnings tells approvers which environments have changed since the run
-// started, and which rolled-back versions the run would bring back.
+// started, which would lose commits, and which rolled-back versions would come back.
 func (s *Service) liveVersionWarnings(ctx context.Context, reads func(string) bool, d run.Definitions, st *run.State, environments []string) (warnings []string, err error) {
 	if st.Open == nil {
 		return nil, nil
@@ -53,6 +53,7 @@ func (s *Service) liveVersionWarnings(ctx context.Context, reads func(string) bo
 	if st.Parent != nil {
 		startedAt = cmp.Or(st.Parent.StartedAt, startedAt)
 	}
+	histories := map[string]*events.CommitHistory{} // by commit
 	for _, name := range environments {
 		versions := s.o.Index.Environment(name).Versions(d.Now.Environment(name))
 		live := replacedArtifacts(st, versions.Live)
@@ -62,10 +63,20 @@ func (s *Service) liveVersionWarnings(ctx context.Context, reads func(string) bo
 		if i := slices.IndexFunc(live, func(l record.LiveArtifact) bool { return l.Since > startedAt }); i >= 0 {
 			warnings = append(warnings, fmt.Sprintf("%s has changed since this run started, and is now on %s", s.displayName(name), shortVersion(live[i].Source.Commit, live[i].Ref)))
 		}
+		source, builders := s.incomingSource(d, st, name)
+		h, loaded := histories[source.Commit]
+		if !loaded && source.Commit != "" && len(live) > 0 {
+			if h, err = s.findCommitHistory(ctx, source.Commit, builders); err != nil {
+				return nil, err
+			}
+			histories[source.Commit] = h
+		}
+		if i := slices.IndexFunc(live, func(l record.LiveArtifact) bool { return hasDiverged(h, l.Source.Commit) }); i >= 0 {
+			warnings = append(warnings, fmt.Sprintf("This change does not contain %s, so it removes commits from %s", shortCommit(live[i].Source.Commit), s.displayName(name)))
+		}
 		if len(versions.RolledBack) == 0 {
 			continue
 		}
-		source, _ := s.incomingSource(d, st, name)
 		incoming := record.Candidate{Artifact: record.Artifact{Source: source}, Ancestry: st.Ancestry[source.Commit]}
 		artifacts, seen := run.GoesTo(d, st, name, s.o.Owner.Now()), map[string]bool{}
 		for _, r := range versions.RolledBack {
@@ -91,6 +102,12 @@ func (s *Service) liveVersionWarnings(ctx context.Context, reads func(string) bo
 		}
 	}
 	return warnings, nil
+}
+
+// hasDiverged reports whether a built commit and a live one each have commits that the
+// other lacks, as after a force push. h may be nil.
+func hasDiverged(h *events.CommitHistory, live string) bool {
+	return h != nil && h.Since[live].Commits > 0 && !slices.Contains(h.Since[live].Bases, live)
 }
 
 // bringsBack reports whether a change includes a rolled-back version that is not live

@@ -98,6 +98,19 @@ func TestRunChanges_AfterRetry(t *testing.T) {
 	f.assertFindings("marta", run, "place has changed since this run started, and is now on 2222222")
 }
 
+func TestRunResults_WarnsOfRemovedCommits(t *testing.T) {
+	t.Parallel()
+	f := newStagedFixture(t)
+	f.ship(f.stage(f.start("staged", nil), 2), nthCommit(2))
+	run := f.start("staged", nil)
+	f.completeBuild(run, digestOf("rewritten"), map[string]any{"commit": nthCommit(9), events.FactHistory: events.CommitHistory{
+		Commits: []events.HistoryCommit{{Commit: nthCommit(9), Parents: []int{-1}}},
+		Since:   map[string]events.HistorySince{nthCommit(2): {Bases: []string{nthCommit(1)}, Commits: 1}}}})
+	f.completeDeploy(run, digestOf("rewritten"))
+	f.awaitWaitReason(run, "approval")
+	f.assertFindings("marta", run, "This change does not contain 2222222, so it removes commits from place")
+}
+
 func TestHistory_NamesOnlyCoveringApprovers(t *testing.T) {
 	t.Parallel()
 	f := newStagedFixture(t)
