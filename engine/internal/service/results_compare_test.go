@@ -117,7 +117,7 @@ func TestRunResults_FindingMustBeLiveInEveryEnvironment(t *testing.T) {
 	f.finish(f.awaitWaitReason(staged, "child").Run, "scan", scanOutputs("B", "C"))
 	f.completeDeploy(staged, digestOf("v2"))
 	f.awaitHistoryOf("staging", digestOf("v2"))
-	if r := f.assertFindings("marta", run, "A new, B live, C new, D new"); !slices.Contains(r.Environments, "staging") || !slices.Contains(r.Environments, "place") {
+	if r := f.assertFindings("marta", run, "A new, B live, C new, D new, staging has changed since this run started, and is now on c"); !slices.Contains(r.Environments, "staging") || !slices.Contains(r.Environments, "place") {
 		t.Errorf("compared with %q", r.Environments)
 	}
 }
