@@ -60,7 +60,9 @@ func (s *Service) liveVersionWarnings(ctx context.Context, reads func(string) bo
 		if len(warnings) > maxEvidenceWarnings || s.settledDeployment(st, name) != nil {
 			continue
 		}
-		if i := slices.IndexFunc(live, func(l record.LiveArtifact) bool { return l.Since > startedAt }); i >= 0 {
+		if s.uncertainty(name) != "" {
+			warnings = append(warnings, fmt.Sprintf("The version that runs in %s is unknown, so the commits and findings are compared with its last known version", s.displayName(name)))
+		} else if i := slices.IndexFunc(live, func(l record.LiveArtifact) bool { return l.Since > startedAt }); i >= 0 {
 			warnings = append(warnings, fmt.Sprintf("%s has changed since this run started, and is now on %s", s.displayName(name), shortVersion(live[i].Source.Commit, live[i].Ref)))
 		}
 		source, builders := s.incomingSource(d, st, name)

@@ -111,6 +111,16 @@ func TestRunResults_WarnsOfRemovedCommits(t *testing.T) {
 	f.assertFindings("marta", run, "This change does not contain 2222222, so it removes commits from place")
 }
 
+func TestRunResults_WarnsOfUnknownLiveVersion(t *testing.T) {
+	t.Parallel()
+	f := newStagedFixture(t)
+	f.ship(f.stage(f.start("staged", nil), 1), nthCommit(1))
+	run := f.stage(f.start("staged", nil), 2)
+	f.asWorker(events.VerbHello, events.Hello{Worker: "w", Kinds: []string{"deploy"}, Slots: 1,
+		Targets: []events.TargetInfo{{Environment: "place", Artifact: digestOf("other"), Instances: 1, Healthy: 1}}})
+	f.assertFindings("marta", run, "The version that runs in place is unknown, so the commits and findings are compared with its last known version")
+}
+
 func TestHistory_NamesOnlyCoveringApprovers(t *testing.T) {
 	t.Parallel()
 	f := newStagedFixture(t)
