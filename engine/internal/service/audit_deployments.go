@@ -15,6 +15,10 @@ import (
 
 const deploymentsPerPage = 50
 
+// maxApproverLookups is how many runs one search loads to find approvals that their
+// history entries lack. The results are cached, so each search covers more runs.
+const maxApproverLookups = 200
+
 // deploymentPosition orders the deployments of all environments. It is also the cursor.
 type deploymentPosition struct {
 	startedAt, seq int64
@@ -41,6 +45,7 @@ type deploymentSearch struct {
 	parents  map[string]string // by child run
 	found    []foundDeployment // sorted; one more than a page
 	hidden   bool
+	lookups  int // see maxApproverLookups
 }
 
 // searchDeployments returns a page of the deployments of many environments. Unlike the
@@ -128,7 +133,12 @@ func (d *deploymentSearch) matches(log *deploymentLog, entry record.DeploymentEn
 	if d.isPerson(c.StartedBy) || slices.ContainsFunc(c.Authors, d.isPerson) {
 		return true, nil
 	}
-	approvedBy, err := log.approversOf(entry, entry.Run)
+	approvedBy, cached := log.s.approversCache.get(log.approversKey(entry, entry.Run))
+	var err error
+	if !cached && (d.lookups < maxApproverLookups || entry.Change == nil || slices.ContainsFunc(c.ApprovedBy, d.isPerson)) {
+		d.lookups++
+		approvedBy, err = log.approversOf(entry, entry.Run)
+	}
 	if err == nil {
 		approvedBy, err = d.withParentApprovers(log, entry, approvedBy)
 	}

@@ -116,7 +116,7 @@ func TestRunResults_WarnsOfUnknownLiveVersion(t *testing.T) {
 	f := newStagedFixture(t)
 	f.ship(f.stage(f.start("staged", nil), 1), nthCommit(1))
 	run := f.stage(f.start("staged", nil), 2)
-	f.asWorker(events.VerbHello, events.Hello{Worker: "w", Kinds: []string{"deploy"}, Slots: 1,
+	f.asWorker(events.VerbWorkerHello, events.Hello{Worker: "w", Kinds: []string{"deploy"}, Slots: 1,
 		Targets: []events.TargetInfo{{Environment: "place", Artifact: digestOf("other"), Instances: 1, Healthy: 1}}})
 	f.assertFindings("marta", run, "The version that runs in place is unknown, so the commits and findings are compared with its last known version")
 }

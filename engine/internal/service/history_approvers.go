@@ -16,6 +16,10 @@ type approversKey struct {
 	at               int64
 }
 
+func (l *deploymentLog) approversKey(d record.DeploymentEntry, id string) approversKey {
+	return approversKey{id, l.name, cmp.Or(d.LiveAt, d.EndedAt, math.MaxInt64)}
+}
+
 // maxCachedApprovers is how many lists of approvers are stored before the cache is cleared.
 const maxCachedApprovers = 100_000
 
@@ -24,7 +28,7 @@ const maxCachedApprovers = 100_000
 // include approvals for other environments and lack deferred ones. The caller must not
 // modify the result.
 func (l *deploymentLog) approversOf(d record.DeploymentEntry, id string) ([]string, error) {
-	key := approversKey{id, l.name, cmp.Or(d.LiveAt, d.EndedAt, math.MaxInt64)}
+	key := l.approversKey(d, id)
 	if users, cached := l.s.approversCache.get(key); cached {
 		return users, nil
 	}
