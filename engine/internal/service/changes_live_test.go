@@ -111,13 +111,35 @@ func TestRunResults_WarnsOfRemovedCommits(t *testing.T) {
 	f.assertFindings("marta", run, "This change does not contain 2222222, so it removes commits from place")
 }
 
+func (f *resultsFixture) awaitUncertainty(environment string) {
+	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+		var list events.Environments
+		f.asAdmin(events.VerbEnvironments, struct{}{}, &list)
+		if slices.ContainsFunc(list.Environments, func(e events.EnvironmentView) bool { return e.Name == environment && e.Uncertain != "" }) {
+			return
+		}
+	}
+}
+
 func TestRunResults_WarnsOfUnknownLiveVersion(t *testing.T) {
 	t.Parallel()
 	f := newStagedFixture(t)
 	f.ship(f.stage(f.start("staged", nil), 1), nthCommit(1))
 	run := f.stage(f.start("staged", nil), 2)
-	f.asWorker(events.VerbWorkerHello, events.Hello{Worker: "w", Kinds: []string{"deploy"}, Slots: 1,
-		Targets: []events.TargetInfo{{Environment: "place", Artifact: digestOf("other"), Instances: 1, Healthy: 1}}})
+	lost := f.stage(f.start("staged", nil), 2)
+	f.approve(lost, f.asUser["marta"])
+	for range 2 { // the deployment and its undo
+		f.awaitWaitReason(lost, "worker")
+		var r events.RunView
+		f.asAdmin(events.VerbGet, events.GetRun{Run: lost}, &r)
+		f.asWorker(events.VerbAttemptStart, events.StartRequest{Task: r.Tasks[0].ID, Run: lost, Worker: "w"})
+		f.asWorker(events.VerbAttemptFinish, events.FinishRequest{Task: r.Tasks[0].ID, Run: lost, Worker: "w",
+			Result: events.Result{Outcome: events.Inconclusive, Error: &events.TaskError{Code: "undo_failed", Message: "no"}}})
+		if f.asAdmin(events.VerbGet, events.GetRun{Run: lost}, &r); r.Status == "done" {
+			break
+		}
+	}
+	f.awaitUncertainty("place")
 	f.assertFindings("marta", run, "The version that runs in place is unknown, so the commits and findings are compared with its last known version")
 }
 
