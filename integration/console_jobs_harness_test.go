@@ -137,14 +137,6 @@ func (j *consoleJob) fill(selector, value string) {
 	j.waitFor(fmt.Sprintf(`(x => (x.focus(), x.value = %q, x.dispatchEvent(new Event('input', {bubbles: true}))))([...document.querySelectorAll(%q)].find(x => x.checkVisibility()))`, value, selector))
 }
 
-// pressEnter presses Enter in the focused field, and waits for the page that this opens.
-func (j *consoleJob) pressEnter() {
-	j.t.Helper()
-	j.waitFor("window.leaving = true")
-	j.runActions(chromedp.KeyEvent("\r"))
-	j.waitFor("!window.leaving && document.readyState === 'complete'")
-}
-
 // assertFitsScreen fails the test if the page scrolls horizontally.
 func (j *consoleJob) assertFitsScreen() {
 	j.t.Helper()
