@@ -52,7 +52,7 @@ var importRules = []importRule{
 	{"engine/internal/journal", []string{"events", "events/bus"}},
 	{"engine/internal/...", []string{"events", "events/atomicfile", "events/render", "events/bus", "workflows", "workflows/parse", "workflows/compare", "workflows/graph", "engine/record", "engine/run", "engine/env", "engine/evidence", "engine/internal/...", "events/bus/funnel", "events/wire", "events/gitclient", "events/cdevents", "events/forgeapi", "events/targets"}},
 	{"engine/api", []string{"events", "events/render", "events/bus", "events/sheet", "events/cdevents", "workflows", "engine/record", "engine/internal/index/flags", "engine/internal/service", "engine/internal/connect/webhook"}},
-	{"engine/console", []string{"events", "events/render", "events/bus", "events/sheet", "workflows", "workflows/graph", "workflows/parse", "engine/record", "engine/run", "engine/api", "engine/env", "engine/internal/service"}},
+	{"engine/console", []string{"events", "events/render", "events/bus", "events/sheet", "workflows", "workflows/compare", "workflows/graph", "workflows/parse", "engine/record", "engine/run", "engine/api", "engine/env", "engine/internal/service"}},
 	{"engine", []string{"events", "events/render", "events/bus", "workflows", "workflows/parse", "engine/..."}},
 	{"workers", []string{"events", "events/render", "events/bus", "workers/internal/..."}},
 	{"workers/...", []string{"events", "events/atomicfile", "events/render", "workers/...", "events/gitclient", "events/forgeapi", "events/targets"}},

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/penstock-cd/penstock/engine/internal/index/measures"
 	"github.com/penstock-cd/penstock/engine/internal/service"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
@@ -124,7 +123,7 @@ func (b *holdsBody) selectProduction(all []events.EnvironmentView) {
 	for _, e := range all {
 		for _, key := range []string{"stage", "tier"} {
 			label := key + "=" + e.Labels[key]
-			if e.Labels[key] != "" && isProduction(e) && !slices.ContainsFunc(candidates, func(c holdsBody) bool { return c.Labels == label }) {
+			if e.Labels[key] != "" && service.IsProduction(e) && !slices.ContainsFunc(candidates, func(c holdsBody) bool { return c.Labels == label }) {
 				candidates = append(candidates, holdsBody{Labels: label})
 			}
 		}
@@ -154,15 +153,10 @@ func (b *holdsBody) applySelection(all []events.EnvironmentView) {
 	for _, e := range all {
 		if !e.Undefined && workflows.Match(cmp.Or(b.Pattern, "*"), e.Name) && service.HasLabels(e.Labels, labels) {
 			b.Selected = append(b.Selected, e.Name)
-		} else if isProduction(e) {
+		} else if service.IsProduction(e) {
 			b.Omitted = append(b.Omitted, e.Name)
 		}
 	}
-}
-
-// isProduction reports whether the DORA metrics count an environment as production.
-func isProduction(e events.EnvironmentView) bool {
-	return !e.Undefined && measures.PlaceOf(e.Name, e.Labels).Production
 }
 
 // groupHolds returns the active holds: group holds first, and then the newest first.

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/penstock-cd/penstock/engine/env"
+	"github.com/penstock-cd/penstock/engine/internal/index/measures"
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
@@ -26,6 +27,11 @@ func HasLabels(labels, wanted map[string]string) bool {
 		}
 	}
 	return true
+}
+
+// IsProduction reports whether the DORA metrics count an environment as production.
+func IsProduction(e events.EnvironmentView) bool {
+	return !e.Undefined && measures.PlaceOf(e.Name, e.Labels).Production
 }
 
 func (s *Service) holdGroup(ctx context.Context, who Principal, req events.HoldEnvironments) (*events.HoldResults, error) {
