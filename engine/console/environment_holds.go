@@ -151,7 +151,7 @@ func (b *holdsBody) applySelection(all []events.EnvironmentView) {
 		return
 	}
 	for _, e := range all {
-		if !e.Undefined && workflows.Match(cmp.Or(b.Pattern, "*"), e.Name) && service.HasLabels(e.Labels, labels) {
+		if !e.Undefined && workflows.Match(cmp.Or(b.Pattern, "*"), e.Name) && workflows.HasLabels(e.Labels, labels) {
 			b.Selected = append(b.Selected, e.Name)
 		} else if service.IsProduction(e) {
 			b.Omitted = append(b.Omitted, e.Name)

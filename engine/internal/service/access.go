@@ -135,14 +135,19 @@ func (s *Service) denialReason(who Principal, action string, r workflows.Resourc
 	return a.String()
 }
 
-// hasGrants reports whether the definitions grant anything to a principal or its groups.
-func (s *Service) hasGrants(cat *workflows.Catalog, who Principal) bool {
+// cachedGrants returns the grants of a catalog. Callers must not modify them.
+func (s *Service) cachedGrants(cat *workflows.Catalog) []events.Grant {
 	grants, known := s.grantCache.get(cat)
 	if !known { // listing them visits every environment
 		grants = cat.Grants()
 		s.grantCache.put(cat, grants, 1, 1)
 	}
-	return slices.ContainsFunc(grants, func(g events.Grant) bool {
+	return grants
+}
+
+// hasGrants reports whether the definitions grant anything to a principal or its groups.
+func (s *Service) hasGrants(cat *workflows.Catalog, who Principal) bool {
+	return slices.ContainsFunc(s.cachedGrants(cat), func(g events.Grant) bool {
 		return g.Who == who.Name || g.Kind == events.GrantGroup && slices.Contains(who.Groups, g.Who)
 	})
 }
@@ -257,7 +262,7 @@ func (s *Service) getCurrentUser(_ context.Context, who Principal, _ emptyReques
 	out.ReportedGroups, out.GroupsProblem = login.Groups, login.GroupsProblem
 	out.ReadsEverything = s.hasPermission(who, workflows.ActRunRead, workflows.Resource{})
 	out.Roles = append([]string{}, s.principalRoles(who, cat)...)
-	for _, g := range cat.Grants() {
+	for _, g := range s.cachedGrants(cat) {
 		if g.Kind == events.GrantPerson && g.Who == out.Name || g.Kind == events.GrantGroup && slices.Contains(who.Groups, g.Who) {
 			out.Grants = append(out.Grants, g)
 		}

@@ -14,20 +14,11 @@ import (
 	"github.com/penstock-cd/penstock/engine/record"
 	"github.com/penstock-cd/penstock/events"
 	"github.com/penstock-cd/penstock/events/render"
+	"github.com/penstock-cd/penstock/workflows"
 )
 
 // A group hold is an ordinary hold with the same ID in several environments. Each
 // environment authorizes, records and audits it like a single hold.
-
-// HasLabels reports whether labels includes every entry of wanted.
-func HasLabels(labels, wanted map[string]string) bool {
-	for name, value := range wanted {
-		if actual, ok := labels[name]; !ok || actual != value {
-			return false
-		}
-	}
-	return true
-}
 
 // IsProduction reports whether the DORA metrics count an environment as production.
 func IsProduction(e events.EnvironmentView) bool {
@@ -94,7 +85,7 @@ func (s *Service) selectGroup(who Principal, req events.HoldEnvironments, delete
 	names, _ := s.selectEnvironments(events.ListEnvironments{Environment: pattern})
 	names = slices.DeleteFunc(names, func(name string) bool {
 		if def := cat.Environments[name]; def != nil {
-			return !HasLabels(def.Metadata.Labels, req.Labels)
+			return !workflows.HasLabels(def.Metadata.Labels, req.Labels)
 		}
 		return !deleted || len(req.Labels) > 0
 	})
